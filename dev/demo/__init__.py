@@ -1,1 +1,1 @@
-"""`make demo`: the whole product, small but real, from nothing to a restored backup."""
+"""`make demo`: the whole product, small but real, from a SQLite file to a restored cluster."""

@@ -12,12 +12,16 @@ from dev.demo.story import BACKUP, CLUSTER, COPY, NAME, NAMESPACE, Demo
 from dev.host import DevError
 from dev.kubectl import exports
 
-STEPS = 13
+STEPS = 15
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
 def tell(display: Display, demo: Demo) -> None:
     """All steps; the first one that fails ends it."""
+    with display.step("CodePal in a SQLite file") as step:
+        demo.codepal(step)
+    with display.step("matriarch backup: the SQLite file to a directory") as step:
+        demo.file_backup(step)
     with display.step("Programs and images: built on the first run") as step:
         demo.build(step)
     with display.step("Kubernetes: three nodes on this machine") as step:
@@ -30,8 +34,8 @@ def tell(display: Display, demo: Demo) -> None:
         demo.store(step)
     with display.step("DatabaseCluster `orders`: three instances") as step:
         demo.cluster(step)
-    with display.step("CodePal: schema and rows") as step:
-        demo.codepal(step)
+    with display.step("matriarch move: from the SQLite file into the cluster") as step:
+        demo.move(step)
     with display.step("BackupSchedule to S3") as step:
         demo.schedule(step)
     # The load outlives its own step: it runs until the primary was killed and is whole again.

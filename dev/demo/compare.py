@@ -68,12 +68,17 @@ def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, 
     return asyncio.run(_compare(database.tables, restored))
 
 
-async def _compare(wanted: tuple[Wanted, ...], restored: Database) -> list[Compared]:
-    uri = restored.uri
-    for host, address in restored.names.items():
+def uri_by_address(database: Database) -> str:
+    """Return the URI with the Service's address in place of its name, which only the cluster's DNS knows."""
+    uri = database.uri
+    for host, address in database.names.items():
         uri = uri.replace(f"@{host}", f"@{address}")
+    return uri
+
+
+async def _compare(wanted: tuple[Wanted, ...], restored: Database) -> list[Compared]:
     # The engine's own session: it fixes the text forms of values, on which a hash depends.
-    session = await Server.from_url(uri).connect()
+    session = await Server.from_url(uri_by_address(restored)).connect()
     try:
         found = {(t.schema, t.name): t for t in await fingerprint.find_tables(session)}
         seen = []

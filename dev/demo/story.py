@@ -10,15 +10,14 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from bench.faults import FAULTS, Victim, struck
 from bench.figures import Figures
 from bench.load import Load
 from dev import cluster, install, setup
-from dev.codepal import data, schema
-from dev.demo.compare import Compared, compare
+from dev.demo.compare import Compared, compare, uri_by_address
 from dev.demo.display import Step
+from dev.demo.laptop import Laptop
 from dev.host import CACHE, DevError
 from dev.kubectl import Kubectl, Object, wait
 from dev.ownership import own_namespace
@@ -45,6 +44,10 @@ class Demo:
     image_names: dict[str, str] = field(init=False)
     s3: S3Server = field(init=False)
     seen: Figures = field(init=False)
+
+    @property
+    def laptop(self) -> Laptop:
+        return Laptop(self.folder)
 
     @property
     def orders(self) -> Cluster:
@@ -116,15 +119,18 @@ class Demo:
             step.note = ", ".join(told)
 
     def codepal(self, step: Step) -> None:
-        """The sample application's schema by its three migrations, then its rows."""
+        """Create the sample application's schema and rows in a SQLite file."""
+        step.result = self.laptop.create_database()
 
-        async def fill(connection: Any) -> tuple[list[str], dict[str, int]]:
-            applied = await schema.deploy(connection)
-            step.note = f"{len(applied)} migrations applied, rows are on their way"
-            return applied, dict(await data.load(connection))
+    def file_backup(self, step: Step) -> None:
+        """Back up that file to a directory."""
+        step.result = self.laptop.back_up()
 
-        applied, loaded = self.orders.database().run(fill, timeout=300)
-        step.result = f"{len(applied)} migrations, {sum(loaded.values()):,} rows in {len(loaded)} tables"
+    def move(self, step: Step) -> None:
+        """Move the file's rows into the cluster, as the owner that the cluster's Secret names."""
+        database = self.orders.database()
+        database.value("SELECT 1")  # Waits until the write Service leads to the primary.
+        step.result = self.laptop.move_to(uri_by_address(database))
 
     def schedule(self, step: Step) -> None:
         """A schedule that backs up to S3 every night and keeps 30 days."""

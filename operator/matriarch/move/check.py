@@ -38,7 +38,7 @@ class Check:
 
     async def check_values(self, plan: TablePlan, *, with_checksum: bool) -> Checksum:
         """Report the table's values that cannot move. Without `with_checksum`, the result only counts the rows."""
-        selected = list(dict.fromkeys([*plan.columns, *plan.source.key]))
+        selected = plan.selected_columns
         checksum = Checksum()
         dates = {name: _DateSurvey() for name, column in plan.columns.items() if column.type.name in datetimes.TYPES}
         for batch in self.source.read_batches(plan.name, selected, large=plan.large_columns, batch_bytes=_BATCH_BYTES):

@@ -11,6 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TextIO
 
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+
 MAX_KEYS = 100  # per finding in memory; the report file receives all of them
 
 Key = Mapping[str, object]
@@ -77,7 +80,10 @@ class Findings:
         if self._report is not None:
             level = "problem" if isinstance(reason, Problem) else "notice"
             line = {"level": level, "reason": reason, "table": table, "column": column, "key": key, "message": message}
-            self._report.write(json.dumps(line) + "\n")
+            try:
+                self._report.write(json.dumps(line) + "\n")
+            except OSError as error:
+                raise Refused(f"Cannot write the report: {error.strerror}.", reason=Reason.BAD_SPEC) from None
 
     @property
     def problems(self) -> list[Finding]:

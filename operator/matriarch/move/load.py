@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
+from itertools import chain, islice
 
 import asyncpg
 
@@ -20,7 +21,7 @@ from matriarch.move.columns import convert_column
 from matriarch.move.copy_format import encode_rows
 from matriarch.move.findings import format_key
 from matriarch.move.plan import TablePlan
-from matriarch.move.source import Source
+from matriarch.move.source import Row, Source
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
 _BATCH_BYTES = 128 << 10
@@ -74,8 +75,7 @@ async def copy_table(session: Session, source: Source, plan: TablePlan, tracker:
 
     async def chunks() -> AsyncIterator[bytes]:
         rows = 0
-        batches = source.read_batches(plan.name, list(plan.columns), large=plan.large_columns, batch_bytes=_BATCH_BYTES)
-        for batch in batches:
+        for batch in _read_batches(source, plan):
             yield encode_rows(map(convert_column, types, zip(*batch, strict=True)))
             rows += len(batch)
             tracker.note = f"{plan.name}, {rows:,} rows"
@@ -94,12 +94,19 @@ async def copy_table(session: Session, source: Source, plan: TablePlan, tracker:
     return int(status.removeprefix("COPY "))
 
 
+def _read_batches(source: Source, plan: TablePlan) -> Iterator[list[Row]]:
+    return source.read_batches(plan.name, plan.selected_columns, large=plan.large_columns, batch_bytes=_BATCH_BYTES)
+
+
 def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan) -> Refused:
     """Name the row by its key. The server's message is not used, because it can contain values."""
     details = error.as_dict()
     line = re.search(r", line (\d+)", details.get("context", ""))
-    key = source.key_at(plan.source, int(line[1]) - 1) if line else None
-    row = f"the row {format_key(key)}" if key else "a row"
+    row = "a row"
+    if line:
+        rows = chain.from_iterable(_read_batches(source, plan))
+        values = dict(zip(plan.selected_columns, next(islice(rows, int(line[1]) - 1, None), ()), strict=False))
+        row = f"the row {format_key({name: values.get(name) for name in plan.source.key})}"
     cause = f"constraint {details['constraint_name']}" if "constraint_name" in details else type(error).__name__
     return Refused(
         f"PostgreSQL rejected {row} of {plan.name} ({cause}). No rows were moved. Correct it and run the move again.",

@@ -43,6 +43,11 @@ class TablePlan:
         return [column.name for column in self.columns.values()]
 
     @property
+    def selected_columns(self) -> list[str]:
+        """The columns to read from the source: those that move, then the rest of the key."""
+        return list(dict.fromkeys([*self.columns, *self.source.key]))
+
+    @property
     def large_columns(self) -> list[str]:
         return [name for name, column in self.columns.items() if not column.type.is_small]
 

@@ -92,7 +92,8 @@ async def _connect(server: Server) -> Session:
 
 
 def _explain(error: Exception, server: Server) -> MatriarchError:
-    text = safe_error_text(error)
+    # The message of a DataError can quote a value.
+    text = type(error).__name__ if isinstance(error, asyncpg.DataError) else safe_error_text(error)
     if isinstance(error, asyncpg.LockNotAvailableError | asyncpg.DeadlockDetectedError):
         return Unavailable(
             f"Another session is using the target's tables: {text}. Stop it, then run the move again.",

@@ -10,10 +10,11 @@ from typing import Any
 
 import apsw
 
+from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.move.findings import Key
-from matriarch.move.sql import quote, quote_all
+from matriarch.move.sql import quote
 from matriarch.move.values import InvalidText
 
 Row = tuple[Any, ...]
@@ -36,15 +37,17 @@ class SourceTable:
 @contextmanager
 def open_source(path: Path) -> Iterator[Source]:
     """Hold a snapshot for the duration of the block. SQLite errors in the block become MatriarchErrors."""
-    if not path.is_file():
-        raise Refused(
-            f"There is no SQLite database at {path}. A relative path starts at the working directory.",
-            reason="NotFound",
-        )
+    try:
+        require_file(path)
+    except OSError as error:
+        raise Refused(f"Cannot read {path}: {error.strerror}.", reason=Reason.SOURCE_UNAVAILABLE) from None
     try:
         connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)
         try:
-            yield Source(connection)
+            source = Source(connection)
+            if not source.read_tables():
+                raise Refused(f"{path} has no tables. Check the path.", reason=Reason.BAD_SPEC)
+            yield source
         finally:
             connection.close(force=True)
     except apsw.Error as error:
@@ -124,11 +127,6 @@ class Source:
                 batch, total = [], 0
         if batch:
             yield batch
-
-    def key_at(self, table: SourceTable, position: int) -> Key | None:
-        """Return the key of the row that `read_batches` yields at `position`, counted from 0."""
-        row = f"(SELECT {quote_all(table.key)} FROM {quote(table.name)} NOT INDEXED LIMIT 1 OFFSET {position:d})"  # noqa: S608
-        return next(self._keys(table, f"FROM {row} AS child"), None)
 
     def find_orphans(
         self, table: SourceTable, columns: Sequence[str], parent: str, parent_columns: Sequence[str]

@@ -12,6 +12,12 @@ from matriarch.move.conversion import ColumnType
 from matriarch.move.copy_format import Checksum
 from matriarch.move.sql import quote, quote_all
 
+_INPUT_ERRORS = (
+    asyncpg.DataError,
+    asyncpg.IntegrityConstraintViolationError,  # from a domain
+    asyncpg.ProgramLimitExceededError,  # such as JSON that is nested too deeply
+)
+
 _TABLES = """
     SELECT c.oid, c.relname, c.relkind = 'p' AS partitioned, pg_has_role(c.relowner, 'USAGE') AS owned,
            ARRAY(SELECT tgname::text FROM pg_trigger  -- 4: INSERT, 32: TRUNCATE
@@ -39,12 +45,11 @@ _COLUMNS = """
            a.atthasdef OR a.attidentity <> '' AS has_default,
            coalesce(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname), (
                SELECT min(s.seqrelid::regclass::text) FROM pg_attrdef f
-               JOIN pg_depend d ON d.classid = f.tableoid AND d.objid = f.oid AND d.refclassid = a_class.tableoid
+               JOIN pg_depend d ON d.classid = f.tableoid AND d.objid = f.oid AND d.refclassid = 'pg_class'::regclass
                JOIN pg_sequence s ON s.seqrelid = d.refobjid
                WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)) AS sequence
     FROM typed JOIN pg_type t ON t.oid = typed.type AND t.typtype <> 'd'
     JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = typed.attnum
-    JOIN pg_class a_class ON a_class.oid = a.attrelid
     ORDER BY a.attnum
 """
 
@@ -146,7 +151,7 @@ async def parse_values(session: Session, kind: ColumnType, texts: list[str]) -> 
     query = f"SELECT ARRAY(SELECT {printed} FROM unnest($1::text[]) AS value)"  # noqa: S608
     try:
         return list(await session.fetchval(query, *arguments))
-    except (asyncpg.DataError, asyncpg.IntegrityConstraintViolationError):
+    except _INPUT_ERRORS:
         if len(texts) == 1:
             return [None]
     half = len(texts) // 2

@@ -167,6 +167,8 @@ def test_bad_arguments_are_refused(roles, tmp_path):
     (tmp_path / "text.db").write_text("This is not a database. " * 10)
     roles.run("--from", f"file:{tmp_path}/missing.db", exit_code=3)
     roles.run("--from", f"file:{tmp_path}/text.db", exit_code=2)
+    (tmp_path / "empty.db").touch()
+    roles.run("--from", f"file:{tmp_path}/empty.db", exit_code=2)
     roles.run("--to", "file:./other.db", exit_code=2)
     roles.run("--report", roles.path, exit_code=2)
     roles.run("--report", tmp_path / "missing" / "report", exit_code=2)
