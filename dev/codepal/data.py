@@ -88,7 +88,7 @@ def _maybe(rng: random.Random, chance: float, value: Callable[[], Any]) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How many rows; `factor` 1 is the demo's size."""
+    """How many rows; `factor` 1 is 214,000."""
 
     factor: float = 1.0
 

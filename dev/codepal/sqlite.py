@@ -38,6 +38,7 @@ CREATE TABLE "_prisma_migrations" (
 def create(path: Path, seed: int = 1, scale: data.Scale = FULL_SIZE) -> dict[str, int]:
     """Create the schema and rows in a new database file, and return the number of rows in each table."""
     with contextlib.closing(apsw.Connection(str(path))) as connection, connection:
+        connection.execute("PRAGMA cache_size = -131072")  # KiB; random IDs touch every page of an index
         connection.execute(_HISTORY)
         for migration in schema.migrations(MIGRATIONS):
             connection.execute(migration.sql)

@@ -13,6 +13,8 @@ from typing import Any
 from dev.codepal import data, schema, sqlite
 from dev.host import run
 
+SCALE = data.Scale(0.25)  # 53,500 rows, which keeps the act to a few seconds
+
 
 @dataclass(frozen=True, slots=True)
 class Laptop:
@@ -20,7 +22,7 @@ class Laptop:
 
     folder: Path
 
-    def create_database(self, scale: data.Scale = sqlite.FULL_SIZE) -> str:
+    def create_database(self, scale: data.Scale = SCALE) -> str:
         path = self.folder / "dev.db"
         rows = sqlite.create(path, scale=scale)
         return f"{sum(rows.values()):,} rows in {len(rows)} tables, {path.stat().st_size / 1e6:.1f} MB\n{path}"
