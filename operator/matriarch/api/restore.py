@@ -226,7 +226,7 @@ class InPlace(Model):
     confirm: Annotated[str, Field(max_length=63)]
     """Must equal `target.cluster`."""
     skip_safety_backup: bool | None = None
-    """Lets a physical restore replace data that can no longer be backed up. The old data is still kept."""
+    """Lets a physical or SQLite restore replace data that can no longer be backed up. The old data is still kept."""
     application_selector: ApplicationSelector | None = None
     """Deployments and StatefulSets to scale to zero before the safety backup. They are scaled back when the Restore
     ends, even on failure.
