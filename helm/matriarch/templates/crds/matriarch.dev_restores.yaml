@@ -1424,8 +1424,8 @@ spec:
                       maxLength: 63
                       type: string
                     skipSafetyBackup:
-                      description: Lets a physical restore replace data that can no longer be backed up. The old data is still
-                        kept.
+                      description: Lets a physical or SQLite restore replace data that can no longer be backed up. The old
+                        data is still kept.
                       type: boolean
                     applicationSelector:
                       description: Deployments and StatefulSets to scale to zero before the safety backup. They are scaled
