@@ -10,6 +10,7 @@ class MigrationReason(enum.StrEnum):
     BAD_SOURCE = "BadMigrationSource"  # the directory or one of its files cannot be used
     WRONG_PROVIDER = "WrongProvider"  # migration_lock.toml names another engine
     PRISMA_UNSUPPORTED = "PrismaUnsupported"  # a project of Prisma 8
+    PRISMA_MISSING = "PrismaMissing"  # `dev` and `generate` need the project's own Prisma
     CHANGED = "MigrationChanged"
     MISSING = "MigrationMissing"
     UNRESOLVED = "UnresolvedMigration"  # an earlier deploy failed

@@ -38,6 +38,7 @@ async def restored_copy(
     database: str = "",
     role: str = "",
     schema: str | None = None,
+    options: str = "",
     scratch: Path | None = None,
     allow_unencrypted: bool = False,
     tracker: ProgressTracker | None = None,
@@ -46,7 +47,8 @@ async def restored_copy(
 ) -> AsyncIterator[str]:
     """Restore a logical or SQLite backup below `scratch`, yield the copy's URL, and delete the copy afterwards.
 
-    `database`, `role` and `schema` go into the URL of a PostgreSQL copy, which has no password. Raises MatriarchError.
+    `database`, `role`, `schema` and `options` go into the URL of a PostgreSQL copy, which has no password. Raises
+    MatriarchError.
     """
     tracker, stop = tracker or ProgressTracker(), stop or StopFlag()
     opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted)
@@ -73,9 +75,8 @@ async def restored_copy(
         await restore(
             RestoreRequest(store=store, servers=[server.server], keys=keys, task=task, tracker=tracker, stop=stop)
         )
-        parameters = ({} if loopback else {"host": str(server.sockets), "port": PORT}) | (
-            {"schema": schema} if schema else {}
-        )
+        parameters = {} if loopback else {"host": str(server.sockets), "port": str(PORT)}
+        parameters |= {name: value for name, value in (("schema", schema), ("options", options)) if value}
         host = f"127.0.0.1:{PORT}" if loopback else ""
         yield f"postgresql://{quote(role, safe='')}@{host}/{quote(database, safe='')}?{urlencode(parameters)}"
 

@@ -65,7 +65,7 @@ def read_migrations(directory: Path | str, tool: Tool = "prisma") -> MigrationSo
     directory = Path(directory).expanduser()
     try:
         if tool == "prisma":
-            _refuse_prisma_8(directory)
+            refuse_prisma_8(directory)
         # Hidden entries include the `..data` folder of a mounted ConfigMap.
         entries = sorted((path for path in directory.iterdir() if path.name[0] != "."), key=lambda path: path.name)
         return _read_prisma(directory, entries) if tool == "prisma" else _read_numbered(directory, entries)
@@ -75,15 +75,16 @@ def read_migrations(directory: Path | str, tool: Tool = "prisma") -> MigrationSo
         ) from None
 
 
-def _refuse_prisma_8(directory: Path) -> None:
+def refuse_prisma_8(directory: Path) -> None:
+    """Raise Refused (PrismaUnsupported) if the migrations directory belongs to a project of Prisma 8."""
     if any(directory.glob("*/migration.sql")):
         return
     project = directory.absolute().parent
     for folder in (directory, project, project / "prisma", project / "src" / "prisma"):
         if (folder / "contract.prisma").exists():
             raise Refused(
-                f"{folder / 'contract.prisma'} belongs to Prisma 8, whose migrations are TypeScript. The built-in "
-                "runner supports Prisma up to 7. Deploy with Prisma's own command.",
+                f"{folder / 'contract.prisma'} belongs to Prisma 8, whose migrations are TypeScript. Matriarch "
+                "supports Prisma up to 7. Use Prisma's own commands.",
                 reason=MigrationReason.PRISMA_UNSUPPORTED,
             )
 

@@ -72,6 +72,7 @@ class Database(Protocol):
     """An open database. Methods raise Refused (DatabaseRefused) or Unavailable (DatabaseUnavailable)."""
 
     engine: Engine
+    description: str  # names the database in messages, without credentials
     schema: str  # the schema of the history table; empty for SQLite
 
     def deploy_lock(self, timeouts: Timeouts, on_wait: Callable[[], None]) -> AbstractAsyncContextManager[None]:

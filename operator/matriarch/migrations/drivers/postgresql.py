@@ -14,7 +14,7 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.server import _SHARED, CONNECT_TIMEOUT, Server, Session, _explain_connect
+from matriarch.engines.postgresql.server import _SHARED, CONNECT_TIMEOUT, NoDatabase, Server, Session, _explain_connect
 from matriarch.migrations.drivers.base import LOCK_MODES, Column, Lock, StepError, Table, Timeouts, poll_lock
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
@@ -82,9 +82,16 @@ _IDENTITY = """
 
 
 @contextlib.asynccontextmanager
-async def open_postgresql(url: str) -> AsyncIterator[PostgresDatabase]:
+async def open_postgresql(url: str, *, create: bool) -> AsyncIterator[PostgresDatabase]:
     server = Server.from_url(url)
-    session = await _connect(server)
+    name = server.database or "postgres"
+    try:
+        session = await _connect(server, name)
+    except NoDatabase:
+        if not create:
+            raise
+        await _create_database(server, name)
+        session = await _connect(server, name)
     try:
         with _translate_errors():
             if await session.fetchval("SELECT pg_is_in_recovery()"):
@@ -92,17 +99,32 @@ async def open_postgresql(url: str) -> AsyncIterator[PostgresDatabase]:
                     f"{server.address} is a standby. Migrations need the primary.", reason=Reason.TARGET_IS_REPLICA
                 )
             schema = server.schema or await session.fetchval(_DEFAULT_SCHEMA, list(HISTORY_TABLES.values()))
-        yield PostgresDatabase(session, schema)
+        yield PostgresDatabase(session, schema, f"database {name} at {server.address}")
     finally:
         with contextlib.suppress(*_ERRORS):
             await session.close(timeout=5)  # This also cancels a running statement.
 
 
-async def _connect(server: Server) -> Session:
+async def _create_database(server: Server, name: str) -> None:
+    async with server.session("postgres", name="matriarch migrate") as session:
+        try:
+            await session.execute(f"CREATE DATABASE {quote(name)}")
+        except (asyncpg.DuplicateDatabaseError, asyncpg.UniqueViolationError):
+            pass  # Another deploy has just created it.
+        except _ERRORS as error:
+            raise NoDatabase(
+                f"There is no database {name} at {server.address}, and creating it failed: {safe_error_text(error)}. "
+                "Check the URL, or create the database.",
+                reason=Reason.BAD_SPEC,
+            ) from error
+
+
+async def _connect(server: Server, database: str) -> Session:
     """Connect without the settings of `Server.connect`, which suit dumps and would change what a migration does."""
     shared = {name: value for name, value in server.settings.items() if name in _SHARED}
     if ":" in shared.get("host", ""):
         shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
+    timeout = server.settings.get("connect_timeout", "")
     settings = {"application_name": "matriarch migrate"}
     if "options" in server.settings:
         settings["options"] = server.settings["options"]
@@ -111,22 +133,23 @@ async def _connect(server: Server) -> Session:
     try:
         return await asyncpg.connect(
             f"postgresql:///?{urlencode(shared)}",
-            database=server.database or "postgres",
+            database=database,
             password=server.password,
-            timeout=CONNECT_TIMEOUT,
+            timeout=max(CONNECT_TIMEOUT, int(timeout) if timeout.isdecimal() else 0),
             statement_cache_size=0,
             connection_class=Session,
             server_settings=settings,
         )
     except (*_ERRORS, ValueError) as error:
-        raise _explain_connect(error, server.address, server.database) from error
+        raise _explain_connect(error, server.address, database) from error
 
 
 class PostgresDatabase:
     engine: Engine = "postgresql"
 
-    def __init__(self, session: Session, schema: str) -> None:
+    def __init__(self, session: Session, schema: str, description: str) -> None:
         self.schema = schema
+        self.description = description
         self._session = session
         self._settings = ""  # the SET statements that every migration starts with
         self._begin = "BEGIN"

@@ -71,6 +71,7 @@ class SqliteDatabase:
     schema = ""
 
     def __init__(self, path: Path) -> None:
+        self.description = str(path)
         self._path = path
         self._mark = path.with_name(f"{path.name}-development")
         self._timeouts = Timeouts()

@@ -1,0 +1,73 @@
+"""Format migration plans and rehearsals as text. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from matriarch.cli.terminal import ago, printable, table
+from matriarch.migrations.history import MigrationStatus
+from matriarch.migrations.plan import Plan
+
+if TYPE_CHECKING:
+    from matriarch.migrations.rehearsal import Rehearsal
+
+_RECENT = 10  # applied migrations that the status lists
+_KINDS = {"Destructive": "destructive", "Locking": "locks a table", "NotAtomic": "not atomic"}
+_NOTES = {"Changed": "the file differs from what was applied", "Missing": "applied, but not in the directory"}
+
+
+def format_status(plan: Plan) -> str:
+    if not plan.migrations:
+        return "There are no migrations."
+    older = set(plan.names("Applied")[:-_RECENT])
+    listed = [migration for migration in plan.migrations if migration.name not in older]
+    rows = [(migration.name, migration.state, _note(migration)) for migration in listed]
+    first = [(f"({len(older)} earlier)", "Applied", "")] if older else []
+    counts = Counter(migration.state.lower() for migration in plan.migrations)
+    summary = ", ".join(f"{count} {state}" for state, count in counts.items())
+    return "\n".join([
+        table(("MIGRATION", "STATE", "NOTE"), first + rows),
+        "",
+        *format_findings(plan),
+        f"{summary}." + (" The database is up to date." if plan.up_to_date else ""),
+    ])  # fmt: skip
+
+
+def _note(migration: MigrationStatus) -> str:
+    if migration.out_of_order:
+        return "out of order: a later migration is already applied"
+    return migration.error or _NOTES.get(migration.state) or ago(migration.applied_at or "")
+
+
+def format_findings(plan: Plan) -> Iterator[str]:
+    for finding in plan.findings:
+        yield printable(f"{_KINDS[finding.kind]}: {finding.migration}, line {finding.line}: {finding.message}")
+        yield printable(f"    {finding.statement}")
+
+
+def format_history_warnings(plan: Plan) -> Iterator[str]:
+    for migration in plan.migrations:
+        if migration.out_of_order or migration.state == "Missing":
+            yield printable(f"warning: {migration.name} is {_note(migration)}")
+
+
+def format_invalid_indexes(names: Sequence[str]) -> Iterator[str]:
+    for name in names:
+        yield printable(
+            f"warning: index {name} is invalid, so queries do not use it. "
+            f"Rebuild it with REINDEX INDEX CONCURRENTLY {name}, or drop it."
+        )
+
+
+def format_rehearsal(rehearsal: Rehearsal) -> str:
+    rows = []
+    for migration in rehearsal.migrations:
+        lock = migration.lock
+        held = "none" if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode
+        lost = "; ".join(loss.describe() for loss in migration.losses) or "nothing"
+        rows.append((migration.name, f"{migration.seconds:.2f} s", held, lost))
+    if rehearsal.failure is not None:
+        rows.append((rehearsal.failure.migration, "failed", "", ""))
+    return table(("REHEARSED", "DURATION", "STRONGEST LOCK", "LOST"), rows)
