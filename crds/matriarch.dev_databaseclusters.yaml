@@ -137,6 +137,9 @@ spec:
                   message: 'backup.walArchive does not apply to engine sqlite, because it archives PostgreSQL''s WAL: remove
                     it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.backup) && has(self.backup.walArchive))'
+                - fieldPath: .backup.shipping
+                  message: 'backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive'
+                  rule: (has(self.engine) && self.engine == 'sqlite') || !has(self.backup) || !has(self.backup.shipping)
                 - fieldPath: .version
                   message: 'Required value for PostgreSQL: this release runs 17. Set version: "17"'
                   rule: (has(self.engine) && self.engine == 'sqlite') || has(self.version)
@@ -1280,6 +1283,16 @@ spec:
                       rule: '!has(self.walArchive) || (has(self.walArchive.enabled) && !self.walArchive.enabled) || (has(self.walArchive.store)
                         ? self.stores.exists(s, s.name == self.walArchive.store && (has(s.s3) || has(s.gcs))) : size(self.stores)
                         > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))'
+                    - fieldPath: .shipping.store
+                      message: 'shipping needs a store: set shipping.store to the name of one in stores'
+                      rule: '!has(self.shipping) || self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                        : self.stores[0].name))'
+                    - fieldPath: .shipping.store
+                      message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
+                        objectLock nor a custom https endpoint for gcs: ship to another store'
+                      rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                        : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock) : has(s.gcs)
+                        && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
                   properties:
                     stores:
                       description: Backup stores. The first is the default.
@@ -1631,6 +1644,30 @@ spec:
                             - Automatic
                             - Manual
                           type: string
+                    shipping:
+                      description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. Disabled
+                        by default.
+                      required:
+                        - unencrypted
+                      type: object
+                      properties:
+                        unencrypted:
+                          description: Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups stay
+                            encrypted.
+                          enum:
+                            - i-accept-plaintext-backups
+                          type: string
+                        store:
+                          description: A store in `stores`. Defaults to the first.
+                          maxLength: 40
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        recoveryWindowDays:
+                          description: Days for which any point in time can be restored. Defaults to 7.
+                          maximum: 90
+                          minimum: 1
+                          type: integer
                     jobMemory:
                       description: Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text.
                         The default grows with database size, from 256Mi.
@@ -1997,6 +2034,24 @@ spec:
                       description: End of the last integrity check.
                       format: date-time
                       type: string
+                    shipping:
+                      description: Continuous shipping; see also the condition `Shipping`.
+                      type: object
+                      properties:
+                        store:
+                          type: string
+                        location:
+                          description: The cluster's folder. Litestream's files are in its subfolder `litestream`.
+                          type: string
+                        encrypted:
+                          description: Always false.
+                          type: boolean
+                        recoveryWindowDays:
+                          type: integer
+                        shippedUntil:
+                          description: Every commit before this time is in the store.
+                          format: date-time
+                          type: string
                 backup:
                   description: Backup state, written only by the backup reconciler.
                   type: object

@@ -89,7 +89,11 @@ spec:
                   message: 'point-in-time recovery needs a physical backup: set source.store.method to physical, or remove
                     recoveryTarget'
                   rule: '!has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) || self.source.store.method
-                    == ''physical'''
+                    != ''logical'''
+                - fieldPath: .source.store.method
+                  message: 'method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest'
+                  rule: has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) || self.source.store.method
+                    != 'litestream'
               properties:
                 source:
                   description: What to restore. Set exactly one of `backup`, `schedule` and `store`.
@@ -365,10 +369,12 @@ spec:
                           pattern: ^[-_.:%a-zA-Z0-9]+$
                           type: string
                         method:
-                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`.
+                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `litestream`
+                            reads the shipped changes of a SQLite cluster, and needs `recoveryTarget`.
                           enum:
                             - logical
                             - physical
+                            - litestream
                           type: string
                         keySecret:
                           description: The backup's encryption key. Required unless it is unencrypted.
@@ -943,6 +949,16 @@ spec:
                               rule: '!has(self.walArchive) || (has(self.walArchive.enabled) && !self.walArchive.enabled) ||
                                 (has(self.walArchive.store) ? self.stores.exists(s, s.name == self.walArchive.store && (has(s.s3)
                                 || has(s.gcs))) : size(self.stores) > 0 && (has(self.stores[0].s3) || has(self.stores[0].gcs)))'
+                            - fieldPath: .shipping.store
+                              message: 'shipping needs a store: set shipping.store to the name of one in stores'
+                              rule: '!has(self.shipping) || self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                                : self.stores[0].name))'
+                            - fieldPath: .shipping.store
+                              message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
+                                objectLock nor a custom https endpoint for gcs: ship to another store'
+                              rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                                : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock)
+                                : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
                           properties:
                             stores:
                               description: Backup stores. The first is the default.
@@ -1300,6 +1316,30 @@ spec:
                                     - Automatic
                                     - Manual
                                   type: string
+                            shipping:
+                              description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`.
+                                Disabled by default.
+                              required:
+                                - unencrypted
+                              type: object
+                              properties:
+                                unencrypted:
+                                  description: Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups
+                                    stay encrypted.
+                                  enum:
+                                    - i-accept-plaintext-backups
+                                  type: string
+                                store:
+                                  description: A store in `stores`. Defaults to the first.
+                                  maxLength: 40
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  type: string
+                                recoveryWindowDays:
+                                  description: Days for which any point in time can be restored. Defaults to 7.
+                                  maximum: 90
+                                  minimum: 1
+                                  type: integer
                             jobMemory:
                               description: Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50
                                 MB of text. The default grows with database size, from 256Mi.
@@ -1368,8 +1408,8 @@ spec:
                               pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                               type: string
                 recoveryTarget:
-                  description: Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
-                    replayed.
+                  description: 'Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
+                    replayed. For SQLite, `time` and `to: latest` restore the shipped changes of the source''s cluster.'
                   type: object
                   x-kubernetes-validations:
                     - message: set exactly one of to (latest or immediate), time, lsn, xid and name
@@ -1658,6 +1698,10 @@ spec:
                     timeline:
                       description: The timeline started at `lsn`.
                       type: integer
+                    time:
+                      description: 'SQLite only: the database has every commit before this time, and none after the target.'
+                      format: date-time
+                      type: string
                     lastCommit:
                       description: Commit time of the last replayed transaction, if any.
                       format: date-time

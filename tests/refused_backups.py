@@ -194,6 +194,13 @@ BACKUPS: tuple[Bad, ...] = (
         "point-in-time recovery needs a physical backup: set source.store.method to physical, or remove recoveryTarget",
     ),
     Bad(
+        "shipped changes without a recovery target",
+        "Restore",
+        {"source": {"backup": None, "store": {"s3": S3, "method": "litestream"}}},
+        "spec.source.store.method",
+        "method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
+    ),
+    Bad(
         "a restore run again",
         "Restore",
         {"target": {"cluster": "other"}},

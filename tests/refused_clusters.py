@@ -34,7 +34,38 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".backup.walArchive": {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"enabled": True}}},
 }
 
+_SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
+
 CLUSTERS: tuple[Bad, ...] = (
+    cluster(
+        "shipping with PostgreSQL",
+        {"backup": {"stores": [{"name": "main", "s3": S3}], "shipping": _SHIPPING}},
+        "spec.backup.shipping",
+        "backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive",
+    ),
+    *(
+        cluster(
+            f"shipping to an unknown one of {len(stores)} stores",
+            SQLITE | {"backup": {"stores": stores, "shipping": _SHIPPING | chosen}},
+            "spec.backup.shipping.store",
+            "shipping needs a store: set shipping.store to the name of one in stores",
+        )
+        for stores, chosen in (([{"name": "main", "s3": S3}], {"store": "other"}), ([], {}))
+    ),
+    *(
+        cluster(
+            f"shipping to a store with {what}",
+            SQLITE | {"backup": {"stores": [{"name": "main", **kind}], "shipping": _SHIPPING}},
+            "spec.backup.shipping.store",
+            "Litestream deletes old files with the store's credentials, and supports neither deleteCredentials, "
+            "objectLock nor a custom https endpoint for gcs: ship to another store",
+        )
+        for what, kind in (
+            ("an object lock", {"s3": S3 | {"objectLock": {"mode": "Compliance", "days": 30}}}),
+            ("delete credentials", {"s3": S3 | {"deleteCredentials": {"secretName": "deleter"}}}),
+            ("a custom endpoint", {"gcs": GCS | {"endpoint": "https://gcs.example"}}),
+        )
+    ),
     *(
         cluster(f"{rule.field} with sqlite", SQLITE | change, f"spec{rule.field}", rule.message)
         for rule in SQLITE_SPEC

@@ -16,6 +16,11 @@ postgres:
   images:
     "17": ""
 
+litestream:
+  # The image from which SQLite clusters with spec.backup.shipping copy Litestream 0.5.18 or later. It needs `cp`, so
+  # the -scratch tags do not work.
+  image: docker.io/litestream/litestream:0.5.18
+
 # The only namespace to watch, using a Role. If empty, the operator watches all namespaces, using a ClusterRole.
 watchNamespace: ""
 

@@ -19,6 +19,7 @@ local worth = {
   BackupsEncrypted = "False",
   BackupKeySaved = "False",
   ObjectivesMet = "False",
+  Shipping = "False",
   ReplicasHealthy = "False",
   FollowsSource = "False",
   PoolerAvailable = "False",

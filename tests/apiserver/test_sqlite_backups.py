@@ -100,8 +100,8 @@ async def test_a_backup_of_the_other_engine_is_refused(world: World, target: str
     assert await world.kube.list("Backup", world.namespace) == []
 
 
-async def test_a_recovery_target_is_refused(world: World) -> None:
+async def test_a_recovery_target_of_postgresql_is_refused(world: World) -> None:
     await begun(world, cluster="notes")
     await complete(world, "by-hand")
-    found = await restore(world, {"backup": {"name": "by-hand"}}, "copy", recoveryTarget={"to": "latest"})
+    found = await restore(world, {"backup": {"name": "by-hand"}}, "copy", recoveryTarget={"lsn": "0/3000148"})
     assert condition(found, "Failed") == ("True", "UnsupportedByEngine")

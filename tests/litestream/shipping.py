@@ -14,9 +14,10 @@ import apsw
 
 from dev import programs
 from matriarch.common.cancellation import StopFlag
+from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.engines.sqlite.litestream.recovery import ShippedDatabase
 from matriarch.engines.sqlite.litestream.sidecar import Sidecar, read_state
-from matriarch.jobs.litestream import ShippingSpec, ShippingState
+from matriarch.jobs.litestream import ShippingSpec
 from matriarch.repository.spec import StoreSpec
 
 

@@ -36,6 +36,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # The image from which SQLite clusters copy Litestream.
+            - name: MATRIARCH_LITESTREAM_IMAGE
+              value: docker.io/litestream/litestream:0.5.18
             # How many clusters have their Pods replaced at the same time after an operator upgrade.
             - name: MATRIARCH_UPDATES_AT_ONCE
               value: "5"

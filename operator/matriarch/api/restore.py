@@ -65,8 +65,10 @@ class RestoreStore(Model):
     ended before the recovery target. If that is unknown, as for `name`, the oldest with continuous WAL is used; an ID
     is then faster.
     """
-    method: Literal["logical", "physical"] | None = None
-    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`."""
+    method: Literal["logical", "physical", "litestream"] | None = None
+    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `litestream` reads the shipped
+    changes of a SQLite cluster, and needs `recoveryTarget`.
+    """
     key_secret: EncryptionKeyRef | None = None
     """The backup's encryption key. Required unless it is unencrypted."""
     as_of: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
@@ -239,7 +241,9 @@ class RestoreSpec(OneShot):
     source: RestoreSource
     target: RestoreTarget
     recovery_target: RecoveryTarget | None = None
-    """Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is replayed."""
+    """Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is replayed. For
+    SQLite, `time` and `to: latest` restore the shipped changes of the source's cluster.
+    """
     in_place: InPlace | None = None
     max_rate: Quantity | None = None
     """Limit for backup data and WAL in uncompressed bytes per second, such as `50Mi`. Unlimited by default."""
@@ -266,12 +270,21 @@ class RestoreSpec(OneShot):
         ),
         Rule(
             cel="!has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) ||"
-            " self.source.store.method == 'physical'",
+            " self.source.store.method != 'logical'",
             message="point-in-time recovery needs a physical backup: set source.store.method to physical, or remove "
             "recoveryTarget",
             field=".source.store.method",
             broken=lambda s: (
                 s.recovery_target is not None and s.source.store is not None and s.source.store.method == "logical"
+            ),
+        ),
+        Rule(
+            cel="has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) ||"
+            " self.source.store.method != 'litestream'",
+            message="method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
+            field=".source.store.method",
+            broken=lambda s: (
+                s.recovery_target is None and s.source.store is not None and s.source.store.method == "litestream"
             ),
         ),
     )
@@ -321,6 +334,8 @@ class Recovered(Model):
     """Where replay ended."""
     timeline: int | None = None
     """The timeline started at `lsn`."""
+    time: Time | None = None
+    """SQLite only: the database has every commit before this time, and none after the target."""
     last_commit: Time | None = None
     """Commit time of the last replayed transaction, if any."""
     archived_until: Time | None = None

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from matriarch.common.errors import Refused
 
 _UPDATES_AT_ONCE = 5
+_LITESTREAM_IMAGE = "docker.io/litestream/litestream:0.5.18"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,6 +20,8 @@ class Settings:
 
     postgres_images: Mapping[str, str]
     """The image for each major version of PostgreSQL."""
+    litestream_image: str = _LITESTREAM_IMAGE
+    """The image from which SQLite clusters copy Litestream."""
     watch_namespace: str = ""
     """The namespace to watch. Empty means all namespaces."""
     namespace: str = "matriarch-system"
@@ -66,6 +69,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> Settings:
         )
     return Settings(
         postgres_images={str(k): str(v) for k, v in images.items()},
+        litestream_image=environ.get("MATRIARCH_LITESTREAM_IMAGE") or _LITESTREAM_IMAGE,
         watch_namespace=environ.get("MATRIARCH_WATCH_NAMESPACE", ""),
         namespace=environ.get("MATRIARCH_NAMESPACE") or "matriarch-system",
         pod_name=environ.get("MATRIARCH_POD_NAME") or socket.gethostname(),

@@ -46,6 +46,8 @@ class JobKind:
     """For a SQLite cluster, this kind replaces the other kind with the same payload."""
     sqlite_volume: bool = False
     """The Job mounts the volume of the SQLite cluster."""
+    litestream: bool = False
+    """The Job runs Litestream."""
 
     @property
     def command(self) -> tuple[str, ...]:
@@ -53,6 +55,31 @@ class JobKind:
 
 
 KINDS = (
+    JobKind(
+        task="verify",
+        payload=VerifyTask,
+        matches=lambda task: task.shipped is not None,
+        handler="matriarch.engines.sqlite.litestream.jobs:verify",
+        entry_point="matriarch.backup.job",
+        label="verify",
+        memory="512Mi",  # Litestream keeps an index of all pages
+        reports_progress=True,
+        litestream=True,
+    ),
+    JobKind(
+        task="restore",
+        payload=RestoreTask,
+        matches=lambda task: task.shipped is not None,
+        handler="matriarch.engines.sqlite.job_handlers:run_restore",
+        entry_point="matriarch.backup.job",
+        label="restore",
+        memory="512Mi",
+        reports_progress=True,
+        starts_suspended=True,
+        sqlite=True,
+        sqlite_volume=True,
+        litestream=True,
+    ),
     JobKind(
         task="backup",
         payload=BackupTask,

@@ -1,4 +1,4 @@
-"""The input and the output of the Litestream sidecar of a SQLite cluster. Field names are JSON keys."""
+"""The input of the Litestream sidecar, and the payloads of a point-in-time restore. Field names are JSON keys."""
 
 from __future__ import annotations
 
@@ -26,8 +26,20 @@ class ShippingSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShippingState:
-    """How far shipping has come."""
+class ShippedTarget:
+    """The point in time to restore from the shipped changes. Times are RFC 3339."""
 
-    shipped_until: str | None = None  # RFC 3339; every commit before this time is in the store
-    error: str | None = None  # why the latest attempt failed
+    time: str | None = None  # None: the latest state
+    shipped_until: str | None = None  # the source has shipped every commit before this time, if that is known
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShippedResult:
+    """The database that was restored from the shipped changes."""
+
+    time: str  # it contains every commit before this time
+    size: int
+    tables: int
+    rows: int
+    location: str
+    folder: str | None = None  # the cluster's folder, if the Job had to find it in the store

@@ -30,6 +30,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import LEFT_OUT, decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
@@ -118,6 +119,7 @@ class RestoreTask:
     allow_unencrypted: bool = False
     trust_source: bool = False  # accept a dump whose psql meta-commands are not restricted (CVE-2025-8714)
     amcheck: bool = True
+    shipped: ShippedTarget | None = field(default=None, metadata=LEFT_OUT)  # SQLite: restore this instead of `backup`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,6 +168,7 @@ class VerifyTask:
     moment: RecoveryTarget | None = None  # physical only: check that this target is reachable, without a full read
     manifest_sha256: str | None = None  # with `moment`: the manifest must match this checksum
     written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # as in RecoverTask; wait until it is archived
+    shipped: ShippedTarget | None = field(default=None, metadata=LEFT_OUT)  # SQLite: check this instead of `backup`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

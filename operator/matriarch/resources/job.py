@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.resources import names, sqlite
+from matriarch.resources import litestream, names, sqlite
 from matriarch.resources.pod import USER
 from matriarch.resources.store_secrets import SecretFiles
 
@@ -96,6 +96,8 @@ class JobTemplate:
     """The instance whose volume is mounted for writing. Its own Pod is not running."""
     sqlite_volume: bool = False
     """Mount the volume of the SQLite cluster, and run on its node."""
+    litestream_image: str | None = None
+    """The image from which Litestream is copied, if the Job runs it."""
     requests: Mapping[str, str] = field(default_factory=lambda: {"cpu": "100m", "memory": "128Mi"})
     memory: str = MEMORY
     """The memory limit."""
@@ -130,7 +132,7 @@ def job(wish: JobTemplate) -> Object:
         "template": {
             # A service mesh sidecar would outlive the main container and keep the Job from finishing.
             "metadata": {
-                "labels": {**labels(wish.cluster, wish.purpose), **names.NO_MESH, **_volume(wish)},
+                "labels": {**labels(wish.cluster, wish.purpose), **names.NO_MESH, **claim_label(wish.claim)},
                 "annotations": {**names.NO_MESH_ANNOTATIONS, **_NOT_MOVED},
             },
             "spec": _pod(wish),
@@ -138,6 +140,8 @@ def job(wish: JobTemplate) -> Object:
     }
     if wish.sqlite_volume:
         sqlite.attach_volume(spec["template"], wish.cluster)
+    if wish.litestream_image is not None:
+        litestream.add_program(spec["template"]["spec"], wish.litestream_image)
     if not wish.keep:
         mounts_data = wish.member or wish.fills or wish.sqlite_volume
         spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if mounts_data else FINISHED_KEPT
@@ -229,7 +233,7 @@ def _pod(wish: JobTemplate) -> Object:
         # The member's volume is ReadWriteOnce, so other Pods can mount it only on the same node. Pod affinity is used
         # instead of a node name, so that a retry follows a member that has moved.
         beside["requiredDuringSchedulingIgnoredDuringExecution"] = [_on_the_node_of(member)]
-    if volume := _volume(wish):
+    if volume := claim_label(wish.claim):
         # The store's volume is usually ReadWriteOnce too, and a drill or Restore may have it mounted for hours.
         preferred = {"weight": 100, "podAffinityTerm": _on_the_node_of(volume)}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred]
@@ -241,11 +245,6 @@ def _pod(wish: JobTemplate) -> Object:
         pod["priorityClassName"] = wish.priority_class
     pod["tolerations"] = [*(dict(toleration) for toleration in wish.tolerations), *_gone_nodes(wish.tolerations)]
     return pod
-
-
-def _volume(wish: JobTemplate) -> dict[str, str]:
-    """Return the label that identifies a local store's PVC. It is a hash, because a PVC name can be too long."""
-    return {names.VOLUME_LABEL: hashlib.sha256(wish.claim.encode()).hexdigest()[:16]} if wish.claim is not None else {}
 
 
 def _on_the_node_of(selected: Mapping[str, str]) -> Object:
@@ -273,10 +272,7 @@ def _container(wish: JobTemplate) -> Object:
         mounts.append({"name": "tls", "mountPath": TLS_PATH, "readOnly": True})
     if wish.keys:
         mounts.append({"name": "key", "mountPath": KEY_PATH, "readOnly": True})
-    if wish.store:
-        mounts.append({"name": "store", "mountPath": STORE_PATH, "readOnly": True})
-    if wish.claim is not None:
-        mounts.append({"name": "backups", "mountPath": LOCAL_PATH})
+    mounts += store_mounts(wish.store, wish.claim)
     if wish.member is not None:
         # Mount the whole volume. The kubelet would create a missing subPath, and the Job must not modify this volume.
         mounts.append({"name": "member", "mountPath": MEMBER_PATH, "readOnly": True})
@@ -306,16 +302,37 @@ def _volumes(wish: JobTemplate) -> list[Object]:
     if wish.keys:
         sources = [_files(files) for files in wish.keys]
         volumes.append({"name": "key", "projected": {"defaultMode": 0o440, "sources": sources}})
-    if wish.store:
-        sources = [_files(files) for files in wish.store]
-        volumes.append({"name": "store", "projected": {"defaultMode": 0o440, "sources": sources}})
-    if wish.claim is not None:
-        volumes.append({"name": "backups", "persistentVolumeClaim": {"claimName": wish.claim}})
+    volumes += store_volumes(wish.store, wish.claim)
     if wish.member is not None:
         volumes.append({"name": "member", "persistentVolumeClaim": {"claimName": wish.member, "readOnly": True}})
     if wish.fills is not None:
         volumes.append({"name": "data", "persistentVolumeClaim": {"claimName": wish.fills}})
     return volumes
+
+
+def store_volumes(secrets: tuple[SecretFiles, ...], claim: str | None) -> list[Object]:
+    """Return the volumes for a store's credentials, and for the PVC of a local store."""
+    volumes: list[Object] = []
+    if secrets:
+        sources = [_files(files) for files in secrets]
+        volumes.append({"name": "store", "projected": {"defaultMode": 0o440, "sources": sources}})
+    if claim is not None:
+        volumes.append({"name": "backups", "persistentVolumeClaim": {"claimName": claim}})
+    return volumes
+
+
+def store_mounts(secrets: tuple[SecretFiles, ...], claim: str | None) -> list[Object]:
+    mounts: list[Object] = []
+    if secrets:
+        mounts.append({"name": "store", "mountPath": STORE_PATH, "readOnly": True})
+    if claim is not None:
+        mounts.append({"name": "backups", "mountPath": LOCAL_PATH})
+    return mounts
+
+
+def claim_label(claim: str | None) -> dict[str, str]:
+    """Return the label that identifies a local store's PVC. It is a hash, because a PVC name can be too long."""
+    return {names.VOLUME_LABEL: hashlib.sha256(claim.encode()).hexdigest()[:16]} if claim is not None else {}
 
 
 def _files(files: SecretFiles) -> Object:

@@ -7,15 +7,18 @@ import hashlib
 import json
 
 from matriarch.decide.sqlite import report
-from matriarch.resources import names, sqlite
+from matriarch.resources import litestream, names, sqlite
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.claim import claim
+from matriarch.resources.job import claim_label, store_mounts, store_volumes
+from matriarch.resources.litestream import SidecarSettings
 from matriarch.resources.pod import USER, container_resources, placement
 
 CONTAINER = "sqlite"
 IDENTIFIER = "matriarch.dev/system-identifier"
 """Annotation on the PVC. It names the folder of the backups, so a cluster that adopts the volume continues there."""
 _REQUESTS = {"cpu": "10m", "memory": "48Mi"}
+_SIDECAR_REQUESTS = {"cpu": "10m", "memory": "96Mi"}
 _NAME_LABEL = {"app.kubernetes.io/name": "sqlite"}
 
 
@@ -50,10 +53,12 @@ def app_secret(b: Blueprint) -> Object:
     return {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
 
 
-def pod(b: Blueprint, *, create_database: bool, prefer_node: str | None = None) -> Object:
+def pod(
+    b: Blueprint, *, create_database: bool, prefer_node: str | None = None, sidecar: SidecarSettings | None = None
+) -> Object:
     """Build the Pod to create. Without `create_database`, it reports an empty volume instead of filling it."""
-    made = _pod(b)
-    made["metadata"]["annotations"][names.POD_HASH] = pod_hash(b)
+    made = _pod(b, sidecar)
+    made["metadata"]["annotations"][names.POD_HASH] = pod_hash(b, sidecar)
     if create_database:
         made["spec"]["containers"][0]["command"].append("--create")
     if prefer_node is not None:
@@ -63,14 +68,14 @@ def pod(b: Blueprint, *, create_database: bool, prefer_node: str | None = None) 
     return made
 
 
-def pod_hash(b: Blueprint) -> str:
+def pod_hash(b: Blueprint, sidecar: SidecarSettings | None = None) -> str:
     """Hash everything whose change needs a new Pod."""
     restart = b.cluster.metadata.annotations.get(names.RESTART, "")
-    text = json.dumps([_pod(b)["spec"], restart, b.cluster.spec.service_account_annotations], sort_keys=True)
+    text = json.dumps([_pod(b, sidecar)["spec"], restart, b.cluster.spec.service_account_annotations], sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def _pod(b: Blueprint) -> Object:
+def _pod(b: Blueprint, sidecar: SidecarSettings | None) -> Object:
     instance = sqlite.claim_name(b.name)
     metadata = b.metadata(instance, instance=instance)
     metadata["labels"] |= _NAME_LABEL | names.NO_MESH
@@ -92,8 +97,28 @@ def _pod(b: Blueprint) -> Object:
         **placement(b),
     }
     made = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    if sidecar is not None:
+        _add_sidecar(made, b, sidecar)
     sqlite.attach_volume(made, b.name)
     return made
+
+
+def _add_sidecar(made: Object, b: Blueprint, sidecar: SidecarSettings) -> None:
+    """Add the container that ships changes. It has no readiness probe, so a failing store leaves the Pod ready."""
+    spec, main = made["spec"], _container(b)
+    container = {
+        **{key: main[key] for key in ("image", "imagePullPolicy", "securityContext")},
+        "name": litestream.CONTAINER,
+        "command": ["python", "-m", "matriarch.engines.sqlite.litestream.sidecar"],
+        "env": [{"name": "MATRIARCH_SHIPPING", "value": sidecar.spec}],
+        "resources": container_resources(b, _SIDECAR_REQUESTS),
+        "volumeMounts": [*main["volumeMounts"], *store_mounts(sidecar.store_files, sidecar.claim)],
+    }
+    spec["containers"].append(container)
+    spec["volumes"] += store_volumes(sidecar.store_files, sidecar.claim)
+    made["metadata"]["labels"] |= claim_label(sidecar.claim)  # Jobs that mount the store prefer this node
+    made["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"] = CONTAINER
+    litestream.add_program(spec, sidecar.litestream_image)
 
 
 def _container(b: Blueprint) -> Object:

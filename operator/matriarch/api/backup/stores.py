@@ -253,6 +253,26 @@ def _archives_nowhere(b: BackupSettings) -> bool:
     return not any(s.local is None for s in wanted)
 
 
+class Shipping(Model):
+    """Ships a SQLite database's changes with Litestream, for point-in-time recovery (PITR). They are not encrypted."""
+
+    unencrypted: Literal["i-accept-plaintext-backups"]
+    """Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups stay encrypted."""
+    store: StoreName | None = None
+    """A store in `stores`. Defaults to the first."""
+    recovery_window_days: Annotated[int, Field(ge=1, le=90)] | None = None
+    """Days for which any point in time can be restored. Defaults to 7."""
+
+
+def _cannot_ship(store: ClusterStore) -> bool:
+    if store.s3 is not None:
+        return store.s3.delete_credentials is not None or store.s3.object_lock is not None
+    return store.gcs is not None and (store.gcs.endpoint or "").startswith("https:")
+
+
+_SHIPS_TO = "s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)"
+
+
 class BackupSettings(Model):
     """Backup settings of the cluster."""
 
@@ -266,6 +286,8 @@ class BackupSettings(Model):
     """Continuous archiving. If unset, it starts with the first physical Backup to the first store, provided that store
     is `s3` or `gcs`.
     """
+    shipping: Shipping | None = None
+    """For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. Disabled by default."""
     job_memory: Quantity | None = None
     """Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text. The default grows
     with database size, from 256Mi.
@@ -289,4 +311,26 @@ class BackupSettings(Model):
             field=".walArchive.store",
             broken=_archives_nowhere,
         ),
+        Rule(
+            cel=f"!has(self.shipping) || self.stores.exists(s, {_SHIPS_TO})",
+            message="shipping needs a store: set shipping.store to the name of one in stores",
+            field=".shipping.store",
+            broken=lambda b: b.shipping is not None and b.shipping_store is None,
+        ),
+        Rule(
+            cel=f"!has(self.shipping) || !self.stores.exists(s, {_SHIPS_TO} && (has(s.s3)"
+            " ? has(s.s3.deleteCredentials) || has(s.s3.objectLock)"
+            " : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith('https:')))",
+            message="Litestream deletes old files with the store's credentials, and supports neither "
+            "deleteCredentials, objectLock nor a custom https endpoint for gcs: ship to another store",
+            field=".shipping.store",
+            broken=lambda b: b.shipping_store is not None and _cannot_ship(b.shipping_store),
+        ),
     )
+
+    @property
+    def shipping_store(self) -> ClusterStore | None:
+        """The store that changes are shipped to, or None if shipping is not enabled."""
+        if self.shipping is None:
+            return None
+        return next((store for store in self.stores if self.shipping.store in (None, store.name)), None)

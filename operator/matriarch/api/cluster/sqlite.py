@@ -52,7 +52,28 @@ def _refuse(path: str, why: str) -> Rule:
     )
 
 
-SQLITE_SPEC: tuple[Rule, ...] = tuple(_refuse(path, why) for path, why in _POSTGRESQL_ONLY.items())
+SQLITE_SPEC: tuple[Rule, ...] = (
+    *(_refuse(path, why) for path, why in _POSTGRESQL_ONLY.items()),
+    Rule(
+        cel=f"{IS_SQLITE} || !has(self.backup) || !has(self.backup.shipping)",
+        message="backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive",
+        field=".backup.shipping",
+        broken=lambda s: s.engine != "sqlite" and s.backup is not None and s.backup.shipping is not None,
+    ),
+)
+
+
+class ShippingStatus(Model):
+    """Continuous shipping; see also the condition `Shipping`."""
+
+    store: str | None = None
+    location: str | None = None
+    """The cluster's folder. Litestream's files are in its subfolder `litestream`."""
+    encrypted: bool | None = None
+    """Always false."""
+    recovery_window_days: int | None = None
+    shipped_until: Time | None = None
+    """Every commit before this time is in the store."""
 
 
 class SqliteStatus(Model):
@@ -70,3 +91,4 @@ class SqliteStatus(Model):
     """Free space on the volume."""
     checked_at: Time | None = None
     """End of the last integrity check."""
+    shipping: ShippingStatus | None = None

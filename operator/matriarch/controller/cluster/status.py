@@ -47,6 +47,7 @@ OWN_CONDITIONS = frozenset(
         "Advice",
         "InstanceWarnings",
         "FollowsSource",
+        "Shipping",
     }
 )
 

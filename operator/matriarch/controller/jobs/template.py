@@ -81,6 +81,7 @@ def job_template(
         ),
         priority_class=scheduling.priority_class_name if scheduling else None,
         sqlite_volume=kind.sqlite_volume,
+        litestream_image=env.settings.litestream_image if kind.litestream else None,
         suspended=kind.starts_suspended,
         keep=kind.starts_suspended,
         memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),

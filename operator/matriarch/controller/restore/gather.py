@@ -61,7 +61,7 @@ async def facts(
     made = parse_time(restore.metadata.creation_timestamp)
     assert made is not None
     verdict = source.verdict
-    if checking and mode in (Mode.RECOVER, Mode.REPLACE):
+    if checking and (source.shipped or mode in (Mode.RECOVER, Mode.REPLACE)):
         verdict = physical.check_recovery_target(restore) or verdict
     skips = _skips_safety(restore)
     if checking and mode.in_place:

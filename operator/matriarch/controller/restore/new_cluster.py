@@ -37,7 +37,8 @@ def new_cluster_manifest(
     Raises:
         Refused: The backup's PostgreSQL version is unknown, or its files would not fit on the volume.
     """
-    sqlite = is_sqlite_backup(restore.status.backup_name)
+    shipped = restore.spec.recovery_target is not None and not physical
+    sqlite = shipped or is_sqlite_backup(restore.status.backup_name)
     if source is not None and source.is_sqlite != sqlite:
         source = None  # another cluster has taken the name of the backup's cluster
     spec = _base(source, checked, sqlite=sqlite)
@@ -49,7 +50,10 @@ def new_cluster_manifest(
         spec["bootstrap"] = born
     if not sqlite:
         _fit(spec, restore.spec.target.cluster)
-    notes = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: restore.status.backup_name or ""}
+    notes = {
+        RESTORED_BY: restore.metadata.uid,
+        RESTORED_FROM: restore.status.backup_name or restore.status.location or "",
+    }
     if physical:
         _check_volume_size(spec, checked)
         notes[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"

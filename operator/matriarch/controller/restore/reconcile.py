@@ -22,6 +22,7 @@ from matriarch.controller.restore import physical as restore_physical
 from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
 from matriarch.controller.restore.status import restore_status
+from matriarch.controller.sqlite import litestream_restore
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
@@ -64,6 +65,9 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and looked.job is None and not facts.work.noted:
         restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
+    if step is Step.VERIFY and source.shipped and looked.job is None:
+        shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
+        facts, source = replace(facts, unsettled=unsettled), replace(source, shipped_until=shipped_until)
     plan = plan_restore(facts)
     status = restore_status(
         found,
@@ -189,6 +193,9 @@ def _verify_job(
 ) -> JobTemplate:
     assert source.place is not None
     verify = job_spec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
+    verify = replace(
+        verify, shipped=litestream_restore.target(restore, source.shipped_until) if source.shipped else None
+    )
     return verification.check_job(env, found, restore, around, source, name, verify)
 
 
@@ -205,6 +212,7 @@ def _restore_job(
         restore_id=restore.metadata.uid,
         manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
         allow_unencrypted=source.place.key is None,
+        shipped=litestream_restore.verified_target(restore) if source.shipped else None,
     )
     return job_template(
         env,

@@ -16,8 +16,10 @@ from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.backup.status import is_suspect, parse_time, restored_size
 from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive
 from matriarch.controller.env import Env
+from matriarch.controller.sqlite.litestream import shipping_location
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.lsn import parse_lsn
@@ -46,6 +48,12 @@ class RestoreSourceState:
     physical: bool = False
     size: int = 0
     """The size of the backup's files in bytes, or 0 if unknown."""
+    shipped: bool = False
+    """Whether a SQLite database is restored from its shipped changes. A Backup then only identifies the cluster."""
+    ships: str | None = None
+    """The name of the cluster that still ships to `place`."""
+    shipped_until: str | None = None
+    """How far that cluster has shipped. It is asked only before the verify Job is created."""
 
 
 async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
@@ -65,11 +73,12 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
         place=StoreLocation(
             store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, local=store.local),
             folder=folder,
-            key=store.key_secret,
+            key=store.key_secret if store.method != "litestream" else None,
             cluster=restore.spec.target.cluster,
             as_of=store.as_of,
         ),
         backup=store.backup_id or "latest",
+        shipped=store.method == "litestream",
         physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),
         identity=repository_spec.ClusterIdentity(
             namespace=(match["namespace"] if match else None) or namespace,
@@ -112,6 +121,9 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
             return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
         if schedule is not None:  # the schedule may have pointed at another cluster before
             found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
+    if wanted is not None and found and all(is_sqlite_backup(b["status"].get("backupName")) for b in found):
+        newest = max(found, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
+        return await _from_backup(restore, newest["metadata"]["name"], env)
     good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
     if found and not good and begun is None:
         message = (
@@ -243,7 +255,7 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
     place = StoreLocation(
         store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
     )
-    return RestoreSourceState(
+    state = RestoreSourceState(
         verdict=_unfit(restore, found, source, physical=physical),
         physical=physical,
         size=restored_size(status),
@@ -259,6 +271,13 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
             system_identifier=status.system_identifier,
         ),
     )
+    if restore.spec.recovery_target is None or not is_sqlite_backup(status.backup_name):
+        return state
+    # The cluster may ship to another store than the Backup's. A new cluster of the same name has another identifier.
+    identifier = status.system_identifier or ""
+    live = shipping_location(source, identifier) if source and source.status.system_identifier == identifier else None
+    place = live or replace(place, key=None)
+    return replace(state, verdict=None, shipped=True, ships=live.cluster if live else None, place=place, size=0)
 
 
 def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool) -> Verdict | None:

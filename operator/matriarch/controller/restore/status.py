@@ -17,6 +17,7 @@ from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepS
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
+from matriarch.jobs.litestream import ShippedResult
 from matriarch.kube.client import Object
 
 
@@ -122,7 +123,7 @@ def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
 
 
 def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
-    if is_sqlite_backup(status.get("backupName")):
+    if not status.get("backupName") or is_sqlite_backup(status["backupName"]):  # shipped changes have no name
         return ""
     return bootstrap_warning(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
 
@@ -139,7 +140,23 @@ def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResu
     return usual or max(found, key=lambda d: d.size, default=None)
 
 
+def _shipped_fields(restore: Object, task: str, done: ShippedResult) -> Mapping[str, Any]:
+    reached = datetime.fromisoformat(done.time)
+    if task == "verify":
+        folder = {"folder": done.folder} if done.folder else {}
+        return {"location": done.location, "checked": {"takenAt": rfc3339(reached), "sizeBytes": done.size, **folder}}
+    time = restore["spec"]["recoveryTarget"].get("time")
+    target = datetime.fromisoformat(time) if time else creation_time(restore)
+    return {
+        "recovered": {"time": rfc3339(reached), "sizeBytes": done.size},
+        "verification": {"tables": done.tables, "rows": done.rows},
+        "rpoSeconds": max(0, round((target - reached).total_seconds())),
+    }
+
+
 def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
+    if report.shipped is not None:
+        return _shipped_fields(restore, report.task, report.shipped)
     if report.task == "recover" and report.recover is not None:
         return recovery_fields(Restore.model_validate(restore), report.recover)
     if report.task == "verify" and report.backup is not None:

@@ -22,6 +22,7 @@ from matriarch.controller.cluster.spec import parse
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import image
 from matriarch.controller.restore.new_cluster import RESTORED_BY
+from matriarch.controller.sqlite.litestream import ShippingView, gather_shipping
 from matriarch.decide.cluster.facts import Pod, Ref
 from matriarch.decide.sqlite.cluster import SqliteFacts
 from matriarch.decide.sqlite.report import PORT, STATUS_PATH, Report
@@ -41,6 +42,7 @@ class SqliteView:
     existing: dict[Ref, Object]
     identifier: str
     """The number that takes the place of PostgreSQL's system identifier."""
+    shipping: ShippingView | None = None
     restore: Object | None
     """The Restore that created the cluster, while it runs."""
 
@@ -57,24 +59,32 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     refused, restore = refusals(cluster), await _creating_restore(b, env)
     if claim is not None and claim.version and not claim.terminating:
         refused.append(f"spec.engine: PVC {instance} holds PostgreSQL's data; give the SQLite cluster another name")
+    annotations = (claim_object["metadata"].get("annotations") or {}) if claim_object is not None else {}
+    recorded = annotations.get(sqlite_objects.IDENTIFIER, "")
+    identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(b)
+    report = await _read_report(pod, b, env)
+    shipping = await gather_shipping(env, b, identifier, report, awaits_restore=restore is not None)
     facts = SqliteFacts(
         instance=instance,
         storage_bytes=int(quantity(cluster.spec.storage.size)),
-        pod_hash=sqlite_objects.pod_hash(b),
+        pod_hash=sqlite_objects.pod_hash(b, shipping.sidecar if shipping else None),
         established=cluster.status.system_identifier is not None,
         claim=claim,
         pod=pod,
-        report=await _read_report(pod, b, env),
+        report=report,
         refusals=tuple(refused),
         taken=taken,
         awaits_restore=restore is not None,
         ignored_annotations=tuple(a for a in (names.SWITCHOVER, names.TAKEOVER) if a in cluster.metadata.annotations),
     )
-    annotations = (claim_object["metadata"].get("annotations") or {}) if claim_object is not None else {}
-    recorded = annotations.get(sqlite_objects.IDENTIFIER, "")
-    identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(b)
     return SqliteView(
-        resource=resource, blueprint=b, facts=facts, existing=existing, identifier=identifier, restore=restore
+        resource=resource,
+        blueprint=b,
+        facts=facts,
+        existing=existing,
+        identifier=identifier,
+        restore=restore,
+        shipping=shipping,
     )
 
 

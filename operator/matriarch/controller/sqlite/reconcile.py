@@ -5,6 +5,7 @@ from __future__ import annotations
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.drift import has_stale_annotations, is_there
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.sqlite.gather import SqliteView, gather
 from matriarch.controller.sqlite.restore import node_of_source
 from matriarch.controller.sqlite.status import report
@@ -34,7 +35,8 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
         await report(view, Verdict(Readiness.WORKING, reason, message), env)
         return interval
     await report(view, verdict, env)
-    return min(WHILE_WORKING, interval) if verdict.standing is Readiness.WORKING else interval
+    working = verdict.standing is Readiness.WORKING or (view.shipping is not None and view.shipping.facts.is_starting)
+    return min(WHILE_WORKING, interval) if working else interval
 
 
 async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
@@ -50,9 +52,14 @@ async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
         await env.kube.patch("PersistentVolumeClaim", b.namespace, facts.instance, {"metadata": metadata})
     for wanted in (*job_access(b), *([sqlite_objects.app_secret(b)] if plan.publish_secret else [])):
         await _apply(wanted, view, env)
+    if view.shipping is not None and view.shipping.missing_claim is not None:
+        await create_if_absent(env, view.shipping.missing_claim)
     if plan.create_pod:
+        sidecar = view.shipping.sidecar if view.shipping is not None else None
         node = await node_of_source(env, view.restore) if view.restore is not None else None
-        await env.kube.create(sqlite_objects.pod(b, create_database=not facts.established, prefer_node=node))
+        await env.kube.create(
+            sqlite_objects.pod(b, create_database=not facts.established, prefer_node=node, sidecar=sidecar)
+        )
     if plan.delete_pod and facts.pod is not None:
         await env.kube.delete("Pod", b.namespace, facts.instance, uid=facts.pod.uid)
         message = f"Pod {facts.instance}: it {'has terminated' if facts.pod.finished else 'is outdated'}."

@@ -25,12 +25,14 @@ async def read_sqlite_facts(
     # A backup that is named by its store is known only after the verify step.
     file_name = restore.status.backup_name or (source.backup if source.manifest_sha256 else None)
     target = around.cluster if restore.spec.in_place is not None else None
-    from_sqlite, into_sqlite = is_sqlite_backup(file_name or source.backup), target is not None and target.is_sqlite
+    from_sqlite = source.shipped or is_sqlite_backup(file_name or source.backup)
+    into_sqlite = target is not None and target.is_sqlite
     if not from_sqlite and not into_sqlite:
         return None
     status = target.status.sqlite if target is not None else None
     return SqliteRestoreFacts(
-        wrong_engine=file_name is not None and target is not None and from_sqlite != into_sqlite,
+        shipped=source.shipped,
+        wrong_engine=(file_name is not None or source.shipped) and target is not None and from_sqlite != into_sqlite,
         unsupported=_unsupported_field(restore),
         free_bytes=status.free_bytes if status is not None else None,
         users=await pods_using_volume(env, around.namespace, around.name) if step is Step.CLOSE else (),
@@ -38,9 +40,13 @@ async def read_sqlite_facts(
 
 
 def _unsupported_field(restore: Restore) -> str:
-    spec, overrides = restore.spec, restore.spec.target.overrides
+    spec, overrides, target = restore.spec, restore.spec.target.overrides, restore.spec.recovery_target
     given = {
-        "recoveryTarget": spec.recovery_target is not None,
+        **{f"recoveryTarget.{field}": getattr(target, field, None) is not None for field in ("lsn", "xid", "name")},
+        "recoveryTarget.to: immediate": target is not None and target.to == "immediate",
+        "recoveryTarget without source.store.method: litestream": (
+            target is not None and spec.source.store is not None and spec.source.store.method is None
+        ),
         "source.store.method: physical": spec.source.store is not None and spec.source.store.method == "physical",
         **{
             f"target.overrides.{field}": getattr(overrides, field, None) is not None

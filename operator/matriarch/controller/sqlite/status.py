@@ -1,17 +1,19 @@
-"""Write the status of a SQLite cluster. A change of sizes alone is written every `syncIntervalMilliseconds`."""
+"""Write the status of a SQLite cluster. Sizes and times alone are written every `syncIntervalMilliseconds`."""
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.backup.store import address
 from matriarch.controller.cluster.status import own_fields, without_none, write
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.gather import SqliteView
 from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.conditions import conditions
 from matriarch.decide.sqlite.cluster import cluster_conditions, is_pod_ready
+from matriarch.decide.sqlite.litestream import shipping_condition
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names, sqlite
@@ -20,7 +22,7 @@ from matriarch.resources import names, sqlite
 async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
     """Write the status if it changed."""
     b, now = view.blueprint, env.now()
-    before, wanted = own_fields(view.resource.get("status") or {}), _status(view, verdict, rfc3339(now))
+    before, wanted = own_fields(view.resource.get("status") or {}), _status(view, verdict, now)
     reported = parse_time(before.get("reportedAt"))
     fresh = reported is not None and now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
     changed = _without_sizes(before) != _without_sizes(wanted)
@@ -33,13 +35,15 @@ async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
 def _without_sizes(status: Object) -> Object:
     found = {key: value for key, value in status.items() if key != "reportedAt"}
     found["sqlite"] = {key: value for key, value in status.get("sqlite", {}).items() if not key.endswith("Bytes")}
+    found["sqlite"]["shipping"] = {**found["sqlite"].get("shipping", {}), "shippedUntil": None}
     found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
     return found
 
 
-def _status(view: SqliteView, verdict: Verdict, now: str) -> Object:
+def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
     b, facts, ready = view.blueprint, view.facts, is_pod_ready(view.facts)
     generation, previous = b.cluster.metadata.generation, (view.resource.get("status") or {}).get("conditions") or ()
+    shipping = shipping_condition(view.shipping.facts if view.shipping is not None else None, now)
     instance = {
         "name": facts.instance,
         "role": "primary",
@@ -50,7 +54,7 @@ def _status(view: SqliteView, verdict: Verdict, now: str) -> Object:
     status = {
         "observedGeneration": generation,
         "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
-        "conditions": conditions(previous, cluster_conditions(facts, verdict), generation, now),
+        "conditions": conditions(previous, [*cluster_conditions(facts, verdict), shipping], generation, rfc3339(now)),
         "instances": int(facts.pod is not None),
         "readyInstances": int(ready),
         "primary": facts.instance if ready else None,
@@ -61,7 +65,7 @@ def _status(view: SqliteView, verdict: Verdict, now: str) -> Object:
         "effective": _effective(view),
         "endpoints": {"secret": names.app_secret(b.name)},
         "sqlite": _file(view),
-        "reportedAt": now,
+        "reportedAt": rfc3339(now),
     }
     return without_none(status)
 
@@ -75,6 +79,17 @@ def _file(view: SqliteView) -> Object:
             "freeBytes": report.free_bytes,
             "checkedAt": report.checked_at,
         }
+    if (shipping := view.shipping) is not None:
+        until = shipping.facts.shipped_until
+        found["shipping"] = without_none(
+            {
+                "store": shipping.facts.store,
+                "location": address(shipping.place),
+                "encrypted": False,
+                "recoveryWindowDays": shipping.recovery_window_days,
+                "shippedUntil": rfc3339(until) if until is not None else None,
+            }
+        )
     return without_none(found)
 
 

@@ -192,6 +192,8 @@ NO_JOB = StepJob(made=0, noted=False, job=None, suspended=False, result=None)
 class SqliteRestoreFacts:
     """The additional facts if the backup or the target is SQLite. See `decide/sqlite/restore.py`."""
 
+    shipped: bool = False
+    """Whether the Restore reads shipped changes instead of a backup."""
     wrong_engine: bool = False
     """Whether the other one is PostgreSQL."""
     unsupported: str = ""

@@ -99,6 +99,8 @@ def suspect(facts: RestoreFacts) -> str:
 def complete(facts: RestoreFacts) -> RestorePlan:
     compared = "row counts and hashes" if facts.sqlite is None else "row counts"
     message = f"Restored into {facts.target_name} and verified: the {compared} of all tables match the backup."
+    if facts.sqlite is not None and facts.sqlite.shipped:
+        message = f"Restored into {facts.target_name} and checked; status.recovered.time shows the point reached."
     if facts.mode is Mode.RECOVER:
         message = (
             f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "

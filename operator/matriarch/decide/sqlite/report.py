@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.decide.sqlite.litestream import ShippingState
 
 PORT = 7443
 """The port of PostgreSQL's agents, so that existing network policies admit the controller. Here it is plain HTTP."""
@@ -27,3 +30,4 @@ class Report:
     fault: Fault | None = None
     checked_at: str | None = None  # end of the last integrity check, RFC 3339
     replaced_files: tuple[str, ...] = ()  # paths of the files that restores have replaced and kept
+    shipping: ShippingState | None = field(default=None, metadata=LEFT_OUT)  # None without the sidecar

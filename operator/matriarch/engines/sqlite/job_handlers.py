@@ -16,6 +16,8 @@ from matriarch.engines.sqlite import pod_volume
 from matriarch.engines.sqlite.backup import BackupRequest, backup
 from matriarch.engines.sqlite.database import translate_errors
 from matriarch.engines.sqlite.drill import drill, summarize_drill
+from matriarch.engines.sqlite.litestream import jobs as litestream_jobs
+from matriarch.engines.sqlite.litestream.pause import shipping_paused
 from matriarch.engines.sqlite.restore import RestoreRequest, restore
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.drill_spec import DrillTask
@@ -33,7 +35,7 @@ async def run_backup(job: Job, task: BackupTask) -> Result:
 
 
 async def run_restore(job: Job, task: RestoreTask) -> Result:
-    """Replace the file by a backup. In place, the old file is kept: it may hold writes that no backup has."""
+    """Replace the file by a backup or a point in time. In place, the old file is kept: it may hold unsaved writes."""
     return await _run_to_its_end(lambda: _restore(job, task))
 
 
@@ -89,17 +91,22 @@ def _restore(job: Job, task: RestoreTask) -> Result:
     request = RestoreRequest(store=job.store, path=path, keys=job.keys, task=task, tracker=job.tracker, stop=job.stop)
     with translate_errors(path):
         path.parent.mkdir(exist_ok=True)
-    with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT):
-        done = restore(request)
-        warnings = [f"The replaced file is kept as {kept}." for kept in done.kept]
+    result = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="")
+    with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
+        if task.shipped is None:
+            done = restore(request)
+            message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
+            result, kept = replace(result, message=message, restore=done), done.kept
+        else:
+            shipped, old = litestream_jobs.restore(job, task, path)
+            message = f"The database as of {shipped.time} was restored."
+            result, kept = replace(result, message=message, shipped=shipped), (str(old),) if old else ()
+        warnings = [f"The replaced file is kept as {file}." for file in kept]
         try:
             pod_volume.share(path)
         except MatriarchError as error:  # the file has been replaced, so the restore must not be reported as failed
             warnings.append(f"The restored file could not be made writable in WAL mode: {error}")
-    message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
-    return Result(
-        ok=True, task="restore", reason=Reason.COMPLETED, message=message, restore=done, warnings=tuple(warnings)
-    )
+    return replace(result, warnings=tuple(warnings))
 
 
 def run_drill(job: Job, task: DrillTask) -> Result:

@@ -19,7 +19,9 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.report import Fault, Report
 from matriarch.engines.sqlite import database
+from matriarch.engines.sqlite.litestream.sidecar import read_state
 from matriarch.engines.sqlite.pod_volume import maintenance_lock
+from matriarch.jobs.litestream import RUN_FOLDER
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +61,7 @@ class Monitor:
             total_bytes=volume.total,
             fault=self._fault,
             checked_at=self._checked_at,
+            shipping=read_state(Path(RUN_FOLDER)) if Path(RUN_FOLDER).is_dir() else None,
             replaced_files=tuple(sorted(map(str, self.path.parent.glob(f"{self.path.name}.before-*"))))[:_LISTED],
         )
 

@@ -45,12 +45,12 @@ def restore(request: RestoreRequest) -> RestoreResult:
     task, path = request.task, request.path.resolve()
     request.tracker.step("Checking")
     opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
-    _check_target(path, task)
+    check_target(path, task)
     with _staging_file(path) as (staged, file):
         _fill(request.store, opened, staged, file, request.tracker, request.stop)
         request.stop.check()
         request.tracker.step("Switching")
-        _check_target(path, task)
+        check_target(path, task)
         kept = replace_database(path, staged, keep_old=task.keep_old)
     return RestoreResult(
         backup_id=opened.body.id,
@@ -124,7 +124,8 @@ def _fill(
         check_counts(connection, opened)
 
 
-def _check_target(path: Path, task: RestoreTask) -> None:
+def check_target(path: Path, task: RestoreTask) -> None:
+    """Raise Refused unless the restore may replace `path`."""
     with database.translate_errors(path):
         if not path.exists():
             return

@@ -26,10 +26,11 @@ from pathlib import Path
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.logs import configure_logging
+from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.engines.sqlite.database import open_database
 from matriarch.engines.sqlite.litestream import config
 from matriarch.engines.sqlite.litestream.pause import is_pause_requested, permission_to_ship
-from matriarch.jobs.litestream import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec, ShippingState
+from matriarch.jobs.litestream import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
 from matriarch.repository.names import timestamp
 
 log = logging.getLogger(__name__)
@@ -54,6 +55,8 @@ class Sidecar:
 
     def run(self, stop: threading.Event) -> None:
         """Ship until `stop` is set."""
+        while not self._database.exists() and not stop.wait(POLL_SECONDS):
+            pass  # the other container creates it
         while not stop.is_set():
             try:
                 with permission_to_ship(self._database) as lock:

@@ -1,0 +1,83 @@
+"""Gather what a SQLite cluster needs in order to ship its changes."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from datetime import timedelta
+
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.common.jsonclass import encode
+from matriarch.controller.backup import store
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.env import Env
+from matriarch.decide.jobs import check_dependency
+from matriarch.decide.sqlite.litestream import ShippingFacts, ShippingState
+from matriarch.decide.sqlite.report import Report
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.jobs.litestream import DEFAULT_RECOVERY_WINDOW_DAYS, ShippingSpec
+from matriarch.kube.client import Object
+from matriarch.resources import sqlite
+from matriarch.resources.blueprint import Blueprint
+from matriarch.resources.job import labels
+from matriarch.resources.litestream import SidecarSettings
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShippingView:
+    facts: ShippingFacts
+    place: StoreLocation
+    recovery_window_days: int
+    sidecar: SidecarSettings | None
+    """None while there is an obstacle, so that the Pod can start and backups can run."""
+    missing_claim: Object | None
+    """The PVC of a local store, if the operator has yet to create it."""
+
+
+def shipping_location(cluster: DatabaseCluster, identifier: str) -> StoreLocation | None:
+    """Return the cluster's folder in the store that it ships to, or None if it does not ship."""
+    settings = cluster.spec.backup
+    chosen = settings.shipping_store if settings is not None else None
+    if chosen is None:
+        return None
+    folder = store.folder(cluster.metadata.namespace, cluster.name, identifier)
+    return StoreLocation(store=chosen, folder=folder, key=None, cluster=cluster.name)
+
+
+async def gather_shipping(
+    env: Env, b: Blueprint, identifier: str, report: Report | None, *, awaits_restore: bool
+) -> ShippingView | None:
+    """Return the view, or None if shipping is not enabled."""
+    place, settings = shipping_location(b.cluster, identifier), b.cluster.spec.backup
+    if place is None or settings is None or settings.shipping is None:
+        return None
+    needs = await store.needs(env.kube, b.namespace, place)
+    claim = store.desired_claim(place, b.namespace, labels(b.name, "store"))
+    unmet = [need for need in needs if claim is None or need.kind != claim["kind"]]
+    obstacle = next(filter(None, map(check_dependency, unmet)), None)
+    if awaits_restore:  # Litestream would add its tables to the file that the Restore expects to be empty
+        obstacle = Verdict(Readiness.WORKING, "Restoring", "Shipping starts when the Restore has finished.")
+    spec = ShippingSpec(
+        database=sqlite.DATABASE_PATH,
+        store=store.spec(place),
+        sync_interval_milliseconds=b.defaults.sync_interval_milliseconds,
+        recovery_window_days=settings.shipping.recovery_window_days or DEFAULT_RECOVERY_WINDOW_DAYS,
+    )
+    sidecar = SidecarSettings(
+        litestream_image=env.settings.litestream_image,
+        spec=json.dumps(encode(spec), sort_keys=True),
+        store_files=store.store_files(place),
+        claim=store.claim(place),
+    )
+    return ShippingView(
+        facts=ShippingFacts(
+            store=place.store.name,
+            interval=timedelta(milliseconds=spec.sync_interval_milliseconds),
+            obstacle=obstacle,
+            state=(report.shipping if report is not None else None) or ShippingState(),
+        ),
+        place=place,
+        recovery_window_days=spec.recovery_window_days,
+        sidecar=sidecar if obstacle is None else None,
+        missing_claim=claim if any(n.kind == "PersistentVolumeClaim" and n.found is None for n in needs) else None,
+    )

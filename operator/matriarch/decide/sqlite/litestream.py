@@ -1,0 +1,77 @@
+"""Decide what a SQLite cluster reports about continuous shipping, and how long a Restore waits for it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from matriarch.decide.conditions import Condition
+from matriarch.decide.verdict import Readiness, Verdict
+
+CONDITION = "Shipping"
+_GRACE = timedelta(minutes=1)  # for uploads, and for the pause during an in-place restore
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShippingState:
+    """What the sidecar reports. Field names are JSON keys."""
+
+    shipped_until: str | None = None  # RFC 3339; every commit before this time is in the store
+    error: str | None = None  # why the latest attempt failed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShippingFacts:
+    """A cluster whose spec enables shipping."""
+
+    store: str
+    interval: timedelta
+    obstacle: Verdict | None = None
+    """Why the Pod runs without the sidecar, such as a missing Secret."""
+    state: ShippingState = ShippingState()
+
+    @property
+    def shipped_until(self) -> datetime | None:
+        return datetime.fromisoformat(self.state.shipped_until) if self.state.shipped_until else None
+
+    @property
+    def is_starting(self) -> bool:
+        return self.obstacle is None and self.state == ShippingState()
+
+    @property
+    def longest_delay(self) -> timedelta:
+        return 2 * self.interval + _GRACE
+
+
+def shipping_condition(facts: ShippingFacts | None, now: datetime) -> Condition:
+    """Return the condition `Shipping`. `facts` is None if shipping is not enabled."""
+    if facts is None:
+        message = (
+            "Only backups protect this database. Continuous shipping is opt-in, because Litestream cannot encrypt "
+            "what it ships; see spec.backup.shipping."
+        )
+        return Condition(CONDITION, "False", "NotEnabled", message)
+    if facts.obstacle is not None:
+        return Condition(CONDITION, "False", facts.obstacle.reason, facts.obstacle.message)
+    if facts.state.error is not None:
+        message = f"Shipping to store {facts.store} fails, and is retried. {facts.state.error}"
+        return Condition(CONDITION, "False", "ShippingFailed", message)
+    if facts.shipped_until is None:
+        return Condition(CONDITION, "False", "Starting", f"The database is being shipped to store {facts.store}.")
+    if now - facts.shipped_until > facts.longest_delay:
+        message = (
+            f"Nothing has reached store {facts.store} since {facts.state.shipped_until}. Check the store, and the log "
+            "of the litestream container."
+        )
+        return Condition(CONDITION, "False", "ShippingDelayed", message)
+    message = f"Changes are shipped to store {facts.store} every {facts.interval.total_seconds():g} s, not encrypted."
+    return Condition(CONDITION, "True", "ShippingUnencrypted", message)
+
+
+def wait_for_shipping(facts: ShippingFacts, target: datetime, created: datetime, now: datetime) -> Verdict | None:
+    """Return a verdict while a Restore, made at `created`, should wait until its source has shipped up to `target`."""
+    if facts.obstacle is not None or facts.state.error is not None or now - created > facts.longest_delay:
+        return None
+    if target > now or (facts.shipped_until is not None and facts.shipped_until >= target):
+        return None
+    return Verdict(Readiness.WORKING, "WaitingForShipping", "The source cluster has yet to ship its latest changes.")

@@ -1,0 +1,38 @@
+"""When the Pod of a SQLite cluster gets the Litestream sidecar."""
+
+from __future__ import annotations
+
+from tests.apiserver.backup_world import S3, World, condition
+from tests.apiserver.sqlite_world import create, get, reconcile
+
+SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
+
+
+async def containers(world: World) -> list[str]:
+    return [container["name"] for container in (await get(world, "Pod", "notes-1"))["spec"]["containers"]]
+
+
+async def test_shipping_is_opt_in(world: World) -> None:
+    assert condition(await create(world), "Shipping") == ("False", "NotEnabled")
+    assert await containers(world) == ["sqlite"]
+
+
+async def test_a_missing_secret_stops_only_the_shipping(world: World) -> None:
+    store = {"name": "main", "s3": S3["s3"] | {"credentials": {"secretName": "absent"}}}
+    cluster = await create(world, backup={"stores": [store], "shipping": SHIPPING})
+    assert condition(cluster, "Ready") == ("True", "AllInstancesReady")
+    assert condition(cluster, "Shipping") == ("False", "MissingSecret")
+    assert await containers(world) == ["sqlite"]
+
+
+async def test_a_local_store_is_created_and_mounted(world: World) -> None:
+    cluster = await create(world, backup={"stores": [{"name": "disk", "local": {"size": "1Gi"}}], "shipping": SHIPPING})
+    assert condition(cluster, "Shipping") == ("False", "Starting")
+    assert await containers(world) == ["sqlite", "litestream"]
+    claim = await get(world, "PersistentVolumeClaim", "notes-store-disk")
+    volumes = (await get(world, "Pod", "notes-1"))["spec"]["volumes"]
+    assert {"claimName": claim["metadata"]["name"]} in [volume.get("persistentVolumeClaim") for volume in volumes]
+
+    changes = world.kube.changes
+    await reconcile(world)
+    assert world.kube.changes == changes
