@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     Connection = asyncpg.Connection[asyncpg.Record] | Any
 
 MIGRATIONS = Path(__file__).parent / "migrations"
+NEXT_RELEASE = Path(__file__).parent / "next_release"
+"""A further migration, which the demo deploys to the running cluster."""
 
 HISTORY = """
 CREATE TABLE IF NOT EXISTS "_prisma_migrations" (

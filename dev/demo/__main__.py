@@ -12,7 +12,7 @@ from dev.demo.story import BACKUP, CLUSTER, COPY, NAME, NAMESPACE, Demo
 from dev.host import DevError
 from dev.kubectl import exports
 
-STEPS = 15
+STEPS = 16
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
@@ -36,6 +36,8 @@ def tell(display: Display, demo: Demo) -> None:
         demo.cluster(step)
     with display.step("matriarch move: from the SQLite file into the cluster") as step:
         demo.move(step)
+    with display.step("Migration: backup, rehearsal on a restored copy, deploy") as step:
+        demo.migrate(step)
     with display.step("BackupSchedule to S3") as step:
         demo.schedule(step)
     # The load outlives its own step: it runs until the primary was killed and is whole again.
@@ -65,7 +67,7 @@ def ending(display: Display, demo: Demo) -> None:
     display.say(f"\n{display.paint('Everything is still up. Try:', '1')}\n")
     for line in (
         *exports(demo.kubectl.kubeconfig),
-        f"kubectl -n {NAMESPACE} get dbc,bak,bks,rst",
+        f"kubectl -n {NAMESPACE} get dbc,bak,bks,rst,mig",
         f"kubectl -n {NAMESPACE} get pods -L matriarch.dev/role -w",
         f"kubectl -n {NAMESPACE} patch dbc {CLUSTER} --type merge -p '{SWITCH}'   # switchover",
         f"kubectl -n {NAMESPACE} delete pod {CLUSTER}-1 --grace-period=0 --force   # failover",

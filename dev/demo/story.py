@@ -15,11 +15,12 @@ from bench.faults import FAULTS, Victim, struck
 from bench.figures import Figures
 from bench.load import Load
 from dev import cluster, install, setup
+from dev.codepal import schema
 from dev.demo.compare import Compared, compare, uri_by_address
 from dev.demo.display import Step
 from dev.demo.laptop import Laptop
 from dev.host import CACHE, DevError
-from dev.kubectl import Kubectl, Object, wait
+from dev.kubectl import Kubectl, Object, condition, holds, wait
 from dev.ownership import own_namespace
 from dev.product import Cluster, one_shot, resource, s3_store
 from dev.s3 import S3Server
@@ -30,6 +31,7 @@ STORE = "offsite"
 CREDENTIALS = "s3-credentials"
 BUCKET = "codepal-backups"
 BACKUP = "under-load"
+MIGRATION = "codepal"
 CLUSTER = "orders"
 COPY = "orders-copy"
 
@@ -131,6 +133,30 @@ class Demo:
         database = self.orders.database()
         database.value("SELECT 1")  # Waits until the write Service leads to the primary.
         step.result = self.laptop.move_to(uri_by_address(database))
+
+    def migrate(self, step: Step) -> None:
+        """Deploy the next release's migration with a Migration resource, which backs up and rehearses first."""
+        files = [*schema.migrations(), *schema.migrations(schema.NEXT_RELEASE)]
+        data = {f"{file.name}.sql": file.sql for file in files}
+        config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": MIGRATION}, "data": data}
+        spec = {"cluster": CLUSTER, "source": {"configMap": {"name": MIGRATION}}, "rehearse": True}
+        self.kubectl.apply(config_map, resource("Migration", MIGRATION, spec), namespace=NAMESPACE)
+
+        def finished() -> Object | None:
+            found = self.kubectl.need("migration", MIGRATION, NAMESPACE)
+            step.note = condition(found, "Ready").get("reason", "")
+            return found if holds(found, "Ready") or holds(found, "Stalled") else None
+
+        found = wait(f"the end of Migration {MIGRATION}", finished, timeout=300)
+        if not holds(found, "Ready"):
+            raise DevError(f"Migration {MIGRATION} failed: {condition(found, 'Ready').get('message')}")
+        status = found["status"]
+        (rehearsed,), (deployed,) = status["rehearsal"], status["deployed"]
+        step.result = (
+            f"{deployed['name']} deployed in {deployed['milliseconds']} ms\n"
+            f"on the restored backup: {rehearsed['milliseconds']} ms, {rehearsed['lock']},"
+            f" lost: {', '.join(rehearsed.get('lost', ())) or 'nothing'}"
+        )
 
     def schedule(self, step: Step) -> None:
         """A schedule that backs up to S3 every night and keeps 30 days."""

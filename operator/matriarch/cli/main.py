@@ -20,8 +20,8 @@ from matriarch.common.errors import MatriarchError
 
 app = typer.Typer(
     name="matriarch",
-    help="Inspect, back up, restore and switch over PostgreSQL clusters on Kubernetes. "
-    "With --store and --url, backups also work without Kubernetes.",
+    help="Back up, restore and migrate PostgreSQL and SQLite databases, and operate their clusters on Kubernetes. "
+    "With --url and --store, the commands work without Kubernetes.",
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,

@@ -74,6 +74,6 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
     late_source = world.run(RecoveryTarget(kind="latest"), None, written=world.ended)
     assert late_source.reason is Reason.WAL_MISSING, "it has what the archive will get"
-    assert "specify a time" in late_source.message
+    assert "a target time" in late_source.message
     failed_over = world.run(RecoveryTarget(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
     assert failed_over.reason is Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"
