@@ -33,6 +33,7 @@ nav:
       - install.md
       - upgrading.md
       - import.md
+      - import-settings.md
       - limits.md
   - Run a cluster:
       - connect.md
@@ -62,6 +63,14 @@ nav:
       - drills.md
       - standalone.md
       - recovery/README.md
+  - SQLite:
+      - sqlite.md
+      - sqlite-kubernetes.md
+      - sqlite-shipping.md
+      - move.md
+  - Migrations:
+      - migrations.md
+      - migrations-kubernetes.md
   - Fix a problem:
       - troubleshooting.md
       - emergencies.md
@@ -71,6 +80,7 @@ nav:
       - Command line: reference/cli.md
       - reference/conditions.md
       - reference/backup-format.md
+      - reference/passphrase-keys.md
       - benchmarks.md
   - Internals:
       - architecture.md

@@ -975,7 +975,8 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                  description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                    to `key`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
@@ -1557,7 +1558,8 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                    description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                      to `key`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
@@ -1589,7 +1591,8 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                              description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                to `key`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -2305,7 +2308,7 @@ spec:
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
                       key:
-                        description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                        description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults to `key`.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[-._a-zA-Z0-9]+$

@@ -131,6 +131,8 @@ class MigrationSpec(Model):
         None
     )
     """The migrations that may delete data. For `tool: command`, list the image. Not needed on an empty database."""
+    allow_missing: bool | None = None
+    """Deploys although the source lacks migrations that are applied, as after squashing them. Defaults to false."""
     on_failure: Literal["keep", "restore"] | None = None
     """`keep` (default) leaves a failed deploy as it is. `restore` returns the database to the backup."""
     application_selector: ApplicationSelector | None = None

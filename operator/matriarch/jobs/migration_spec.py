@@ -14,6 +14,7 @@ class MigrationOptions:
     schema: str | None = None
     source_digest: str | None = None  # refuse files other than those that were checked
     allow_destructive: tuple[str, ...] = ()
+    allow_missing: bool = False
     lock_timeout: int = 10  # seconds
     statement_timeout: int = 3600  # seconds
 

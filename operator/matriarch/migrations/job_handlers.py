@@ -58,7 +58,7 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
         plan = await read_plan(database, source)
     report = _report(plan, source)
     try:
-        check_plan(plan, task.options.allow_destructive)
+        check_plan(plan, task.options.allow_destructive, allow_missing=task.options.allow_missing)
     except Refused as error:
         return _result("migrate", report, str(error), error.reason)
     return _result("migrate", report, f"{_applied_count(plan)} migrations are applied, {len(plan.pending)} pending.")
@@ -86,6 +86,7 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
             database,
             source,
             allow_destructive=options.allow_destructive,
+            allow_missing=options.allow_missing,
             timeouts=_timeouts(options),
             progress=_log_progress,
         )
@@ -164,20 +165,10 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
             "%s: strongest lock: %s; lost: %s", timing.name, timing.lock or "none", ", ".join(timing.lost) or "nothing"
         )
     try:
-        check_rehearsal(rehearsal)
-        _check_losses(report.timings, options)
+        check_rehearsal(rehearsal, options.allow_destructive)
     except Refused as error:
         return _result("rehearse", report, str(error), error.reason)
     return _result("rehearse", report, f"{len(report.timings)} migrations succeeded on the copy.")
-
-
-def _check_losses(timings: tuple[TimingResult, ...], options: MigrationOptions) -> None:
-    if lossy := next((t for t in timings if t.lost and t.name not in options.allow_destructive), None):
-        raise Refused(
-            f"In the rehearsal, {lossy.name} deleted {', '.join(lossy.lost)}. Nothing was deployed. If that is "
-            "intended, list it in allowDestructive.",
-            reason=MigrationReason.DESTRUCTIVE,
-        )
 
 
 def _production_url(task: MigrateTask) -> str:

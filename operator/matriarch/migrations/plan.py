@@ -75,7 +75,7 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
     if (missing := plan.names("Missing")) and not allow_missing:
         raise Refused(
             f"These migrations were applied, but are not in the directory: {_join(missing)}. Restore the files, or "
-            "use --allow-missing if they were removed on purpose.",
+            "use --allow-missing, or allowMissing in a Migration, if they were removed on purpose.",
             reason=MigrationReason.MISSING,
         )
     if plan.needs_baseline:

@@ -7,6 +7,7 @@ check_rehearsal(rehearsal)
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from matriarch.common.errors import Refused
@@ -73,11 +74,17 @@ async def rehearse(
     return Rehearsal(tuple(rehearsed))
 
 
-def check_rehearsal(rehearsal: Rehearsal) -> None:
-    """Raise Refused (RehearsalFailed) if a migration failed on the copy."""
+def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = ()) -> None:
+    """Raise Refused if a migration failed on the copy, or deleted data there without being allowed to."""
     if (failure := rehearsal.failure) is not None:
         raise Refused(
             f"Migration {failure.migration} failed in the rehearsal. {failure.error}. Only the copy was affected, and "
             "nothing was deployed. Correct the migration or the data, and deploy again.",
             reason=MigrationReason.REHEARSAL_FAILED,
+        )
+    if lossy := next((m for m in rehearsal.migrations if m.losses and m.name not in allow_destructive), None):
+        raise Refused(
+            f"In the rehearsal, {lossy.name} deleted {lossy.losses[0].describe()}. Nothing was deployed. If that is "
+            "intended, allow it by name with --allow-destructive, or with allowDestructive in a Migration.",
+            reason=MigrationReason.DESTRUCTIVE,
         )

@@ -58,7 +58,7 @@ def test_backup_compare_and_restore(secure: Postgres, target: Postgres, tmp_path
     store = ("--store", str(tmp_path / "store"), "--key-file", str(tmp_path / "key"))
     (tmp_path / "store").mkdir()
     url = tls_url(secure, f"sslaccept=strict&sslcert={secure.folder}/ca.crt")
-    to = f"postgresql://postgres@localhost/postgres?host={target.folder}&{POOL}&options=-c%20work_mem%3D5MB"
+    to = f"postgresql://postgres@localhost/app?host={target.folder}&{POOL}&options=-c%20work_mem%3D5MB"
     matriarch("backup", "--url", url, *store)
     matriarch("verify", "--against", url, *store)
     matriarch("restore", "--to", to, *store)

@@ -165,7 +165,7 @@ def test_the_schema_of_the_url_is_used_and_names_stay_names(databases):
 
 def test_bad_arguments_are_refused(roles, tmp_path):
     (tmp_path / "text.db").write_text("This is not a database. " * 10)
-    assert "[DatabaseNotFound]" in roles.run("--from", f"file:{tmp_path}/missing.db", exit_code=1)[1]
+    assert "[DatabaseNotFound]" in roles.run("--from", f"file:{tmp_path}/missing.db", exit_code=3)[1]
     roles.run("--from", f"file:{tmp_path}/text.db", exit_code=2)
     (tmp_path / "empty.db").touch()
     roles.run("--from", f"file:{tmp_path}/empty.db", exit_code=2)

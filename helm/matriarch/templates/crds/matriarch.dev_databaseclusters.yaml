@@ -982,7 +982,8 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 key:
-                                  description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                  description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                    to `key`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
@@ -1564,7 +1565,8 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   key:
-                                    description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                    description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                      to `key`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
@@ -1596,7 +1598,8 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                              description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                to `key`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -2312,7 +2315,7 @@ spec:
                         pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                         type: string
                       key:
-                        description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                        description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults to `key`.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[-._a-zA-Z0-9]+$

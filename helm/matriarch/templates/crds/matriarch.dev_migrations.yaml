@@ -283,6 +283,10 @@ spec:
                     maxLength: 255
                     minLength: 1
                     type: string
+                allowMissing:
+                  description: Deploys although the source lacks migrations that are applied, as after squashing them. Defaults
+                    to false.
+                  type: boolean
                 onFailure:
                   description: '`keep` (default) leaves a failed deploy as it is. `restore` returns the database to the backup.'
                   enum:

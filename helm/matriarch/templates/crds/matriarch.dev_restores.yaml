@@ -396,7 +396,8 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             key:
-                              description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                              description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults
+                                to `key`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -1235,7 +1236,8 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           key:
-                                            description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                            description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`.
+                                              Defaults to `key`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
@@ -1268,7 +1270,8 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     key:
-                                      description: Secret key that holds 32 random bytes in base64. Defaults to `key`.
+                                      description: Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`.
+                                        Defaults to `key`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$

@@ -19,7 +19,7 @@ class EncryptionKeyRef(Model):
     name: ObjectName
     """The Secret's name."""
     key: SecretKey | None = None
-    """Secret key that holds 32 random bytes in base64. Defaults to `key`."""
+    """Secret key that holds 32 random bytes in base64, or `passphrase:TEXT`. Defaults to `key`."""
 
 
 class S3Credentials(Model):

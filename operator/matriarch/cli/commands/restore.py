@@ -51,7 +51,8 @@ def restore(
     skip_safety_backup: Annotated[
         bool,
         typer.Option(
-            "--skip-safety-backup", help="Let a physical in-place restore replace data that can no longer be backed up."
+            "--skip-safety-backup",
+            help="Let a physical or SQLite in-place restore replace data that cannot be backed up.",
         ),
     ] = False,
     application: Annotated[

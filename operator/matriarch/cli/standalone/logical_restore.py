@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Server, choose_server
+from matriarch.engines.postgresql.server import NoDatabase, Server, choose_server
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.names import new_id
@@ -34,8 +35,17 @@ def restore_to(
         top = open_store(parse_store(store, endpoint), stop)
         if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
             require_engine(await asyncio.to_thread(find_trusted, top, backup_id, keys, allow_unencrypted), sqlite=False)
-        await choose_server([server], "any")  # test the connection before spending minutes on the store
+        missing = None
+        try:
+            await choose_server([server], "any")  # test the connection before spending minutes on the store
+        except NoDatabase as error:  # The application's URL names the very database that the restore will create.
+            missing = error
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
+        if missing is not None:
+            opened = await asyncio.to_thread(find_trusted, open_store(where, stop), backup_id, keys, allow_unencrypted)
+            if server.database not in (database.name for database in opened.details.databases):
+                raise missing
+            server = replace(server, settings={**server.settings, "dbname": "postgres"})
         request = RestoreRequest(
             store=open_store(where, stop),
             servers=[server],

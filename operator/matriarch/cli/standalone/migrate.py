@@ -138,7 +138,7 @@ def deploy(
             progress = display.on_rehearsal_progress
             display.rehearsal = await backup.rehearse(display.backup, target.url, source, timeouts, progress)
             display.print(report.format_rehearsal(display.rehearsal))
-            check_rehearsal(display.rehearsal)
+            check_rehearsal(display.rehearsal, allow_destructive)
 
     async def work() -> MatriarchError | None:
         try:
