@@ -49,7 +49,9 @@ def test_a_failed_rehearsal_leaves_the_database_untouched_and_a_good_one_deploys
     assert project.states() == {"1_start": "Applied", "2_unique": "Pending"}
 
     project.add("2_unique", f"DELETE FROM guest WHERE id = 2; {UNIQUE_MAIL}")
-    assert "1 row of guest" in project.run("deploy", "--store", "store", "--rehearse").stdout
+    rehearse = ("deploy", "--store", "store", "--rehearse")
+    assert "[DestructiveMigration]" in project.run(*rehearse, expect=1).stderr
+    assert "1 row of guest" in project.run(*rehearse, "--allow-destructive", "2_unique").stdout
     assert project.plan().up_to_date
 
 
