@@ -32,10 +32,10 @@ def refusal(project: Project, **options: object) -> str:
 
 def test_pending_migrations_apply_once_and_in_order(project: Project) -> None:
     project.add("001_start", "\ufeff" + GUESTS)
-    project.add("002 empty", "")
+    project.add("002 it's \\ empty", "")
     project.add("003_comment", "INSERT INTO guest VALUES (3, 'x;y') -- no semicolon")
     result = project.deploy()
-    assert [migration.name for migration in result.applied] == ["001_start", "002 empty", "003_comment"]
+    assert [migration.name for migration in result.applied] == ["001_start", "002 it's \\ empty", "003_comment"]
     assert decode(DeployResult, encode(result)) == result
     assert project.deploy().applied == ()
     assert project.plan().up_to_date

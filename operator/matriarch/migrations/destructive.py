@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 
 from matriarch.migrations.drivers.base import Table
 from matriarch.migrations.source import Engine
@@ -106,7 +107,10 @@ class ExistingData:
             for statement in file
             if (found := statement.match(rf"ALTER TABLE ({QUALIFIED}) RENAME TO ({IDENTIFIER})"))
         ]
-        for statement in reversed(file[: file.index(drop)] if drop in file else ()):
+        for statement in reversed(list(takewhile(lambda earlier: earlier is not drop, file))):
+            dropped = statement.match(rf"DROP TABLE (?:IF EXISTS )?({QUALIFIED})")
+            if dropped and self._parse(dropped[1])[-1] == table.name:
+                return None  # Any earlier copy belongs to an earlier rebuild.
             copy = statement.match(_COPY)
             if copy and self._parse(copy[4])[-1] == table.name and {table.name, self._parse(copy[1])[-1]} in renames:
                 return copy

@@ -65,6 +65,8 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
         if start is None and kind != "comment" and token.strip():
             start = end - len(token.lstrip())
         depth += {"(": 1, ")": -1}.get(token, 0)
+        if kind == "name":  # In `TABLE"a"ADD`, the name needs spaces to look like any other.
+            token = " " * sql[begin - 1 : begin].isalnum() + token + " " * sql[end : end + 1].isalnum()
         pieces.append({"comment": " ", "string": "''"}.get(kind, token))
 
 

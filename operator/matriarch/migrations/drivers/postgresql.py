@@ -47,7 +47,7 @@ _CREATE_HISTORY = """CREATE TABLE {} (
 )"""
 _COLUMNS = "id, checksum, finished_at, migration_name, logs, rolled_back_at, started_at, applied_steps_count"
 _SAVE_ROW = """
-    INSERT INTO {} ({}) VALUES ($1, $2, $3::text::timestamptz, $4, $5, $6::text::timestamptz, $7::text::timestamptz, $8)
+    INSERT INTO {} ({}) VALUES ({})
     ON CONFLICT (id) DO UPDATE SET finished_at = excluded.finished_at, logs = excluded.logs,
         rolled_back_at = excluded.rolled_back_at, applied_steps_count = excluded.applied_steps_count
 """
@@ -209,11 +209,13 @@ class PostgresDatabase:
             await self._fetch(_CREATE_HISTORY.format(quote(self.schema, table)))
 
     async def save_history(self, table: str, rows: Sequence[HistoryRow]) -> None:
-        with _translate_errors():
-            await self._session.executemany(self._save_row(table), [astuple(row) for row in rows])
+        if rows:
+            with _translate_errors():
+                await self._session.execute(";".join(self._save_row(table, row) for row in rows))
 
-    def _save_row(self, table: str) -> str:
-        return _SAVE_ROW.format(quote(self.schema, table), _COLUMNS)
+    def _save_row(self, table: str, row: HistoryRow) -> str:
+        """Return the statement with literals, so that it can share a round trip with other statements."""
+        return _SAVE_ROW.format(quote(self.schema, table), _COLUMNS, ", ".join(map(_literal, astuple(row))))
 
     async def run_step(
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
@@ -224,20 +226,18 @@ class PostgresDatabase:
         try:
             tables = await session.fetch(_RELATION_TABLES, list(HISTORY_TABLES.values())) if observe_locks else []
             if step.transactional:
-                await session.execute(self._begin)
-                if script:
-                    await session.execute(script)
+                await session.execute(f"{self._begin};{script}")
                 if observe_locks:
                     lock = await self._strongest_lock({row[0]: row[1] for row in tables})
                 # Deferred triggers run as the migration's role. The history is written as the login role.
-                await session.execute("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL ROLE TO DEFAULT")
+                save = self._save_row(table, make_row())
+                await session.execute(f"SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL ROLE TO DEFAULT; {save}")
+                may_have_committed = True
+                await session.execute("COMMIT")
             else:
                 await self._run_outside_transaction(step.statements[0])
                 lock = _documented_lock(step.statements[0]) if observe_locks else None
-            await session.execute(self._save_row(table), *astuple(make_row()))
-            if step.transactional:
-                may_have_committed = True
-                await session.execute("COMMIT")
+                await session.execute(self._save_row(table, make_row()))
         except _ERRORS as error:
             if _is_connection_error(error):
                 raise StepError(
@@ -249,7 +249,7 @@ class PostgresDatabase:
             raise StepError(
                 _REASONS.get(state, MigrationReason.FAILED),
                 f"{safe_error_text(error)} (SQLSTATE {state})",
-                _error_line(step, script, getattr(error, "position", None)),
+                _error_line(step, getattr(error, "position", None), len(self._begin) + 1 if step.transactional else 0),
                 needs_commits=state in _NEEDS_COMMITS,
             ) from error
         return lock
@@ -308,6 +308,10 @@ class PostgresDatabase:
             return await self._session.fetch(query, *arguments)
 
 
+def _literal(value: str | int | None) -> str:
+    return "NULL" if value is None else "E'" + str(value).replace("\\", "\\\\").replace("'", "''") + "'"
+
+
 def _from_sql(value: Any) -> Any:
     return value.isoformat() if isinstance(value, datetime) else value
 
@@ -333,11 +337,11 @@ def _translate_errors() -> Iterator[None]:
         ) from error
 
 
-def _error_line(step: Step, script: str, position: str | None) -> int | None:
-    """Return the line in the file for a position in the script. The server reports one only for some errors."""
+def _error_line(step: Step, position: str | None, script_start: int) -> int | None:
+    """Return the line in the file for a position in the query. The server reports one only for some errors."""
     if position is None:
         return step.line if len(step.statements) == 1 else None
-    offset = min(int(position) - 1, len(script))
+    offset = max(int(position) - 1 - script_start, 0)
     for statement in step.statements:
         if offset < len(statement.text) + len(_SEPARATOR):
             return statement.line + statement.text.count("\n", 0, offset)
