@@ -57,35 +57,39 @@ class AgentClient:
     _contexts: dict[tuple[str, str], tuple[str, float, ssl.SSLContext]] = field(default_factory=dict)
     _session: aiohttp.ClientSession | None = None
 
-    async def status(self, door: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
+    async def status(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         """Return the agent's status. Raises Unavailable if the agent does not respond within `limit` seconds."""
-        return await self._call("GET /v1/status", door, instance, ip, limit=limit)
+        return await self._call("GET /v1/status", credentials, instance, ip, limit=limit)
 
-    async def switchover(self, door: AgentCredentials, instance: str, ip: str, to: str, *, limit: float = 5.0) -> None:
+    async def switchover(
+        self, credentials: AgentCredentials, instance: str, ip: str, to: str, *, limit: float = 5.0
+    ) -> None:
         """Ask the primary to switch over to the instance `to`. Raises Refused with the agent's reason."""
-        await self._call("POST /v1/switchover", door, instance, ip, body={"to": to}, limit=limit)
+        await self._call("POST /v1/switchover", credentials, instance, ip, body={"to": to}, limit=limit)
 
     async def take_over(
-        self, door: AgentCredentials, instance: str, ip: str, epoch: int, *, limit: float = 15.0
+        self, credentials: AgentCredentials, instance: str, ip: str, epoch: int, *, limit: float = 15.0
     ) -> None:
         """Force an instance to become primary if the Lease is at `epoch`. Raises Refused with the agent's reason."""
-        await self._call("POST /v1/takeover", door, instance, ip, body={"epoch": epoch}, limit=limit)
+        await self._call("POST /v1/takeover", credentials, instance, ip, body={"epoch": epoch}, limit=limit)
 
     async def restart(
-        self, door: AgentCredentials, instance: str, ip: str, *, in_place: bool, limit: float = 5.0
+        self, credentials: AgentCredentials, instance: str, ip: str, *, in_place: bool, limit: float = 5.0
     ) -> None:
         """Ask an agent to restart PostgreSQL. Raises Refused if the agent declines."""
-        await self._call("POST /v1/restart", door, instance, ip, body={"in_place": in_place}, limit=limit)
+        await self._call("POST /v1/restart", credentials, instance, ip, body={"in_place": in_place}, limit=limit)
 
     async def end_segment(
-        self, door: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
+        self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
     ) -> dict[str, Any]:
         """Ask the primary to switch to a new WAL segment. Raises Refused if it does not archive WAL."""
-        return await self._call("POST /v1/segment", door, instance, ip, limit=limit)
+        return await self._call("POST /v1/segment", credentials, instance, ip, limit=limit)
 
-    async def elect(self, door: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
+    async def elect(
+        self, credentials: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0
+    ) -> None:
         """Notify a replica that its primary seems to have failed. The replica verifies this itself."""
-        await self._call("POST /v1/elect", door, instance, ip, body={"reason": reason}, limit=limit)
+        await self._call("POST /v1/elect", credentials, instance, ip, body={"reason": reason}, limit=limit)
 
     async def close(self) -> None:
         """Close the HTTP session."""
@@ -95,7 +99,7 @@ class AgentClient:
     async def _call(
         self,
         call: str,
-        door: AgentCredentials,
+        credentials: AgentCredentials,
         instance: str,
         ip: str,
         *,
@@ -118,8 +122,8 @@ class AgentClient:
                     method,
                     url,
                     json=body,
-                    ssl=await self._context(door),
-                    server_hostname=door.host(instance),
+                    ssl=await self._context(credentials),
+                    server_hostname=credentials.host(instance),
                     allow_redirects=False,
                 ) as answer,
             ):
@@ -135,22 +139,22 @@ class AgentClient:
         except (aiohttp.ClientError, OSError, ValueError) as e:
             raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}".strip()) from e
 
-    async def _context(self, door: AgentCredentials) -> ssl.SSLContext:
-        key = (door.namespace, door.cluster)
-        material = door.authority.certificate + door.bundle
+    async def _context(self, credentials: AgentCredentials) -> ssl.SSLContext:
+        key = (credentials.namespace, credentials.cluster)
+        material = credentials.authority.certificate + credentials.bundle
         known = self._contexts.get(key)
         if known is not None and known[0] == material and time.monotonic() < known[1]:
             return known[2]
-        made = await asyncio.to_thread(_make_context, door)  # key generation would block the event loop
+        made = await asyncio.to_thread(_make_context, credentials)  # key generation would block the event loop
         while len(self._contexts) >= _CLUSTERS:
             self._contexts.pop(next(iter(self._contexts)))
         self._contexts[key] = (material, time.monotonic() + _LIFE.total_seconds() / 2, made)
         return made
 
 
-def _make_context(door: AgentCredentials) -> ssl.SSLContext:
-    mine = pki.issue(door.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False)
-    context = ssl.create_default_context(cadata=door.bundle)
+def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:
+    mine = pki.issue(credentials.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False)
+    context = ssl.create_default_context(cadata=credentials.bundle)
     descriptor = os.memfd_create("client", os.MFD_CLOEXEC)  # the ssl module loads keys from files only
     try:
         os.write(descriptor, (mine.certificate + mine.key).encode())

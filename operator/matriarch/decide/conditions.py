@@ -58,8 +58,8 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
     if facts.follows:
         pass  # `decide/replica_cluster/status.py` sets Available for a replica cluster
     elif facts.serving and (full := writes_stopped(facts)) is not None:
-        told = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
-        found.append(Condition("Available", "False", told.reason, told.message))
+        cause = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
+        found.append(Condition("Available", "False", cause.reason, cause.message))
     elif facts.serving and (stuck := not_committing(facts)) is not None:
         found.append(Condition("Available", "False", stuck.reason, stuck.message))
     elif facts.serving:
@@ -77,10 +77,10 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
     if (kept := _kept(facts)) is not None:
         found.append(kept)
     if tight := [i for i in facts.instances if i.agent is not None and i.agent.volume != "ok"]:
-        said = "; ".join(
+        details = "; ".join(
             f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{free_space_note(i)}" for i in tight
         )
-        found.append(Condition("VolumePressure", "True", "SeeMessage", f"{said}. Raise spec.storage.size."))
+        found.append(Condition("VolumePressure", "True", "SeeMessage", f"{details}. Raise spec.storage.size."))
     if facts.wish.poolers:
         found.append(_pooler(facts))
     if advice := [*facts.wish.advice, *filter(None, [_throttled(facts)])]:
@@ -158,16 +158,18 @@ def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
 
     Both are needed, because a replica that cannot reach the primary diagnoses no fault.
     """
-    ill = [(i.name, i.agent.illness) for i in facts.instances if i.agent is not None and i.agent.illness is not None]
-    said = [
+    faults = [(i.name, i.agent.illness) for i in facts.instances if i.agent is not None and i.agent.illness is not None]
+    messages = [
         f"{name}: {found.why}; remedy: {found.remedy}" + (f" ({found.note})" if found.note else "")
-        for name, found in ill
+        for name, found in faults
     ]
-    named = {facts.holder, *(name for name, _ in ill)}
-    said += [s for i in facts.instances if i.name not in named and (s := without_stream(facts, i, now))]
-    if not said:
+    named = {facts.holder, *(name for name, _ in faults)}
+    messages += [s for i in facts.instances if i.name not in named and (s := without_stream(facts, i, now))]
+    if not messages:
         return Condition("ReplicasHealthy", "True", "NothingFound", "No replica needs repair.")
-    return Condition("ReplicasHealthy", "False", ill[0][1].ailment if ill else "NoStream", "; ".join(said)[:1024])
+    return Condition(
+        "ReplicasHealthy", "False", faults[0][1].ailment if faults else "NoStream", "; ".join(messages)[:1024]
+    )
 
 
 def _synchronous(facts: ClusterSnapshot) -> Condition:

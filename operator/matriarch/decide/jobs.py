@@ -214,5 +214,5 @@ def give_up_message(job: JobFacts, *, physical: bool) -> str:
         else "Fix that, then create a new Backup."
     )
     waited = _waited(job, physical=physical)
-    said = f"The Job's Pod did not start within {waited}{where} in {MAX_JOBS} attempts. {job.waiting} {advice}"
-    return " ".join(said.split())
+    message = f"The Job's Pod did not start within {waited}{where} in {MAX_JOBS} attempts. {job.waiting} {advice}"
+    return " ".join(message.split())

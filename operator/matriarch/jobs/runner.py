@@ -57,8 +57,8 @@ class Job:
     def store(self) -> Store:
         return open_store(self.spec.required_store, self.stop)
 
-    async def run(self, told_to_end: Callable[[], None] = lambda: None) -> Result:
-        """Run the task, and return every outcome as a Result. The signal handler calls `told_to_end` directly."""
+    async def run(self, on_terminate: Callable[[], None] = lambda: None) -> Result:
+        """Run the task, and return every outcome as a Result. The signal handler calls `on_terminate` directly."""
         spec = self.spec
         if spec.max_rate is not None:
             self.tracker.throttle = Throttle(spec.max_rate, self.stop.sleep)
@@ -73,7 +73,7 @@ class Job:
             loop.add_signal_handler(number, end)
             # The event loop still receives the signal through its wakeup descriptor. This handler also runs when the
             # loop itself is blocked on the store.
-            signal.signal(number, lambda *_: told_to_end())
+            signal.signal(number, lambda *_: on_terminate())
         reporter = asyncio.ensure_future(self._report())
         try:
             result = await work
@@ -122,7 +122,7 @@ class Job:
         last: Mapping[str, Any] = {}
         kube: Kube | None = None
 
-        async def tell() -> None:
+        async def send_progress() -> None:
             nonlocal last, kube
             progress = self.tracker.read()
             if (now := progress.to_status("")) == last:
@@ -145,12 +145,12 @@ class Job:
         try:
             while True:
                 await asyncio.sleep(REPORT_INTERVAL)
-                await tell()
+                await send_progress()
         finally:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FINAL_REPORT_TIMEOUT):
                     if last:
-                        await tell()  # otherwise the status would show partial progress forever
+                        await send_progress()  # otherwise the status would show partial progress forever
             if kube is not None:
                 with contextlib.suppress(MatriarchError, OSError):
                     await kube.close()

@@ -182,19 +182,19 @@ def tombstone_key(manifest: Manifest) -> str:
     return f"tombstones/{manifest.key.rpartition('/')[2]}"
 
 
-def delete_backup(store: Store, manifest: Manifest, look: Callable[[], None] | None = None) -> None:
+def delete_backup(store: Store, manifest: Manifest, recheck: Callable[[], None] | None = None) -> None:
     """Write a tombstone, then delete the manifest, then the data. An interruption never leaves a partial backup.
 
-    `look` is called once the tombstone exists. If it raises Refused, the tombstone is removed and the backup is kept.
+    `recheck` is called once the tombstone exists. If it raises Refused, the tombstone is removed and the backup stays.
     Added key slots are never deleted: they are tiny, and a manifest could name those of another backup or of the
     archive.
     """
     tombstone = tombstone_key(manifest)
     with contextlib.suppress(ObjectExists):  # written by an earlier attempt
         store.put(tombstone, load_full_manifest(store, manifest).raw, if_absent=True)
-    if look is not None:
+    if recheck is not None:
         try:
-            look()
+            recheck()
         except Refused:
             store.delete(tombstone)
             raise

@@ -50,7 +50,7 @@ def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Reten
         for m in known.manifests
     }
     good = restorable_backups(own, parents)
-    opened = restorable_backups({backup: said is True for backup, said in vouched.items()}, parents)
+    opened = restorable_backups({backup: outcome is True for backup, outcome in vouched.items()}, parents)
     facts = []
     for manifest in known.manifests:
         body = manifest.body

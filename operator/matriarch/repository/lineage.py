@@ -165,14 +165,14 @@ def _parent_named_in(marker: bytes | None) -> str | None:
 def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
     """Delete a backup. If another depends on it, change nothing and raise Refused (NeededByIncrement)."""
 
-    def look() -> None:
+    def recheck() -> None:
         if (who := find_dependent(store, manifest.body.id, seen)) is not None:
             raise Refused(
                 f"Cannot delete {manifest.body.name}: {who} depends on it. Delete its incremental backups first.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
 
-    catalog.delete_backup(store, manifest, look if manifest.body.kind == "physical" else None)
+    catalog.delete_backup(store, manifest, recheck if manifest.body.kind == "physical" else None)
 
 
 def deletion_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:

@@ -74,9 +74,11 @@ class FullManifest(Manifest):
         try:
             outer = json.loads(raw)
             body, more = outer["body"], outer["more"]["body"] if "more" in outer else {}
-            next_xid, told = more.get("next_xid"), more.get("summaries", {})
+            next_xid, summaries = more.get("next_xid"), more.get("summaries", {})
             intact = canonical(outer) == raw and isinstance(body, dict) and type(next_xid) in (int, type(None))
-            intact = intact and isinstance(told, dict) and all(isinstance(digest, str) for digest in told.values())
+            intact = (
+                intact and isinstance(summaries, dict) and all(isinstance(digest, str) for digest in summaries.values())
+            )
             intact = intact and all(_digest(part["body"]) == part["sha256"] for part in _parts(outer))
         except (ValueError, KeyError, TypeError, AttributeError, UnicodeError, RecursionError):
             intact = False
@@ -92,7 +94,7 @@ class FullManifest(Manifest):
             )
         try:
             sha256 = hashlib.sha256(raw).hexdigest()
-            parsed = cls(decode(Body, body), sha256, raw, next_xid=next_xid, summaries=told)
+            parsed = cls(decode(Body, body), sha256, raw, next_xid=next_xid, summaries=summaries)
         except (ValueError, TypeError) as error:
             raise Corrupt(f"The manifest {where} is invalid: {error}.", reason=_CORRUPT) from None
         if where != parsed.key:
@@ -221,8 +223,8 @@ def write(
         filled = _with_details(body, base64.b64encode(sealed).decode())
     outer = _signed(dek, encode(filled))
     more = {"next_xid": next_xid, "summaries": summaries}
-    if told := {name: value for name, value in more.items() if value not in (None, {})}:
-        outer["more"] = _signed(dek, told)
+    if extras := {name: value for name, value in more.items() if value not in (None, {})}:
+        outer["more"] = _signed(dek, extras)
     raw = canonical(outer)
     return FullManifest(filled, hashlib.sha256(raw).hexdigest(), raw, next_xid=next_xid, summaries=summaries or {})
 

@@ -52,9 +52,11 @@ class DrillJobTemplate:
     limits: Mapping[str, str] = field(default_factory=dict)
 
 
-def drill_job(wish: JobTemplate, drill: DrillJobTemplate) -> Object:
+def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     """Build the Job to create. Its Pod template is never changed afterwards."""
-    made = job(replace(wish, account=None, priority_class=None))  # a drill can wait, and must not preempt other Pods
+    made = job(
+        replace(template, account=None, priority_class=None)
+    )  # a drill can wait, and must not preempt other Pods
     spec = made["spec"]
     spec["backoffLimit"] = RETRIES
     spec["activeDeadlineSeconds"] = drill.timeout + START_WITHIN
@@ -63,11 +65,11 @@ def drill_job(wish: JobTemplate, drill: DrillJobTemplate) -> Object:
     spec["podFailurePolicy"] = {"rules": [{"action": "FailJob", "onExitCodes": final}]}
     pod = spec["template"]["spec"]
     container = pod["containers"][0]
-    container["resources"] = _resources(drill, wish.memory)
+    container["resources"] = _resources(drill, template.memory)
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     container["volumeMounts"].append({"name": "drill", "mountPath": FOLDER})
-    pod["volumes"].append({"name": "drill", **_volume(wish, drill.volume)})
+    pod["volumes"].append({"name": "drill", **_volume(template, drill.volume)})
     return made
 
 
@@ -86,7 +88,7 @@ def _resources(drill: DrillJobTemplate, memory: str) -> Object:
     return {"requests": requests, "limits": limits}
 
 
-def _volume(wish: JobTemplate, volume: DrillVolume) -> Object:
+def _volume(job_template: JobTemplate, volume: DrillVolume) -> Object:
     if volume.storage_class is None:
         return {"emptyDir": {"sizeLimit": volume.size}}
     claim = {
@@ -94,5 +96,5 @@ def _volume(wish: JobTemplate, volume: DrillVolume) -> Object:
         "storageClassName": volume.storage_class,
         "resources": {"requests": {"storage": volume.size}},
     }
-    template = {"metadata": {"labels": labels(wish.cluster, wish.purpose)}, "spec": claim}
+    template = {"metadata": {"labels": labels(job_template.cluster, job_template.purpose)}, "spec": claim}
     return {"ephemeral": {"volumeClaimTemplate": template}}

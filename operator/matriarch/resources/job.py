@@ -107,14 +107,14 @@ class JobTemplate:
     """Keep the Job until its owner is deleted, instead of removing it after a TTL."""
 
 
-def job(wish: JobTemplate) -> Object:
+def job(template: JobTemplate) -> Object:
     """Build the Job to create. Only `suspend` is changed afterwards."""
     spec: Object = {
         "backoffLimit": RETRIES,
-        "activeDeadlineSeconds": wish.deadline,
+        "activeDeadlineSeconds": template.deadline,
         "completions": 1,
         "parallelism": 1,
-        "suspend": wish.suspended,
+        "suspend": template.suspended,
         "podReplacementPolicy": "Failed",
         "podFailurePolicy": {
             "rules": [
@@ -132,27 +132,31 @@ def job(wish: JobTemplate) -> Object:
         "template": {
             # A service mesh sidecar would outlive the main container and keep the Job from finishing.
             "metadata": {
-                "labels": {**labels(wish.cluster, wish.purpose), **names.NO_MESH, **claim_label(wish.claim)},
+                "labels": {
+                    **labels(template.cluster, template.purpose),
+                    **names.NO_MESH,
+                    **claim_label(template.claim),
+                },
                 "annotations": {**names.NO_MESH_ANNOTATIONS, **_NOT_MOVED},
             },
-            "spec": _pod(wish),
+            "spec": _pod(template),
         },
     }
-    if wish.sqlite_volume:
-        sqlite.attach_volume(spec["template"], wish.cluster)
-    if wish.litestream_image is not None:
-        litestream.add_program(spec["template"]["spec"], wish.litestream_image)
-    if not wish.keep:
-        mounts_data = wish.member or wish.fills or wish.sqlite_volume
+    if template.sqlite_volume:
+        sqlite.attach_volume(spec["template"], template.cluster)
+    if template.litestream_image is not None:
+        litestream.add_program(spec["template"]["spec"], template.litestream_image)
+    if not template.keep:
+        mounts_data = template.member or template.fills or template.sqlite_volume
         spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if mounts_data else FINISHED_KEPT
     return {
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {
-            "name": wish.name,
-            "namespace": wish.namespace,
-            "labels": labels(wish.cluster, wish.purpose),
-            "ownerReferences": [_owner(wish.owner)],
+            "name": template.name,
+            "namespace": template.namespace,
+            "labels": labels(template.cluster, template.purpose),
+            "ownerReferences": [_owner(template.owner)],
         },
         "spec": spec,
     }
@@ -206,12 +210,12 @@ def _owner(owner: Mapping[str, Any]) -> Object:
     }
 
 
-def _pod(wish: JobTemplate) -> Object:
+def _pod(template: JobTemplate) -> Object:
     pod: Object = {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": GRACE,
         "enableServiceLinks": False,
-        "automountServiceAccountToken": wish.account is not None,
+        "automountServiceAccountToken": template.account is not None,
         "securityContext": {
             "runAsNonRoot": True,
             "runAsUser": USER,
@@ -220,30 +224,33 @@ def _pod(wish: JobTemplate) -> Object:
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        "containers": [_container(wish)],
-        "volumes": _volumes(wish),
+        "containers": [_container(template)],
+        "volumes": _volumes(template),
     }
-    if wish.account is not None:
-        pod["serviceAccountName"] = wish.account
-    if wish.pull_secrets:
-        pod["imagePullSecrets"] = [{"name": name} for name in wish.pull_secrets]
+    if template.account is not None:
+        pod["serviceAccountName"] = template.account
+    if template.pull_secrets:
+        pod["imagePullSecrets"] = [{"name": name} for name in template.pull_secrets]
     beside: Object = {}
-    if wish.member is not None:
-        member = {names.CLUSTER_LABEL: wish.cluster, names.INSTANCE_LABEL: wish.member}
+    if template.member is not None:
+        member = {names.CLUSTER_LABEL: template.cluster, names.INSTANCE_LABEL: template.member}
         # The member's volume is ReadWriteOnce, so other Pods can mount it only on the same node. Pod affinity is used
         # instead of a node name, so that a retry follows a member that has moved.
         beside["requiredDuringSchedulingIgnoredDuringExecution"] = [_on_the_node_of(member)]
-    if volume := claim_label(wish.claim):
+    if volume := claim_label(template.claim):
         # The store's volume is usually ReadWriteOnce too, and a drill or Restore may have it mounted for hours.
         preferred = {"weight": 100, "podAffinityTerm": _on_the_node_of(volume)}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred]
     if beside:
         pod["affinity"] = {"podAffinity": beside}
-    if wish.node_selector:
-        pod["nodeSelector"] = dict(wish.node_selector)
-    if wish.priority_class:
-        pod["priorityClassName"] = wish.priority_class
-    pod["tolerations"] = [*(dict(toleration) for toleration in wish.tolerations), *_gone_nodes(wish.tolerations)]
+    if template.node_selector:
+        pod["nodeSelector"] = dict(template.node_selector)
+    if template.priority_class:
+        pod["priorityClassName"] = template.priority_class
+    pod["tolerations"] = [
+        *(dict(toleration) for toleration in template.tolerations),
+        *_gone_nodes(template.tolerations),
+    ]
     return pod
 
 
@@ -253,38 +260,38 @@ def _on_the_node_of(selected: Mapping[str, str]) -> Object:
 
 def _gone_nodes(given: Iterable[Mapping[str, Any]]) -> list[Object]:
     """Return tolerations that evict the Pod soon from a failed node, unless the cluster's spec has its own."""
-    said = {toleration.get("key") for toleration in given}
+    tolerated = {toleration.get("key") for toleration in given}
     keys = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
     return [
         {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": NODE_GONE}
         for key in keys
-        if key not in said
+        if key not in tolerated
     ]
 
 
-def _container(wish: JobTemplate) -> Object:
-    env: list[Object] = [{"name": "MATRIARCH_JOB", "value": wish.task}, {"name": "HOME", "value": "/tmp"}]  # noqa: S108 - an emptyDir private to this Pod
-    if wish.password is not None:
-        source = {"secretKeyRef": {"name": wish.password, "key": "password"}}
+def _container(template: JobTemplate) -> Object:
+    env: list[Object] = [{"name": "MATRIARCH_JOB", "value": template.task}, {"name": "HOME", "value": "/tmp"}]  # noqa: S108 - an emptyDir private to this Pod
+    if template.password is not None:
+        source = {"secretKeyRef": {"name": template.password, "key": "password"}}
         env.append({"name": "PGPASSWORD", "valueFrom": source})
     mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
-    if wish.tls is not None:
+    if template.tls is not None:
         mounts.append({"name": "tls", "mountPath": TLS_PATH, "readOnly": True})
-    if wish.keys:
+    if template.keys:
         mounts.append({"name": "key", "mountPath": KEY_PATH, "readOnly": True})
-    mounts += store_mounts(wish.store, wish.claim)
-    if wish.member is not None:
+    mounts += store_mounts(template.store, template.claim)
+    if template.member is not None:
         # Mount the whole volume. The kubelet would create a missing subPath, and the Job must not modify this volume.
         mounts.append({"name": "member", "mountPath": MEMBER_PATH, "readOnly": True})
-    if wish.fills is not None:
+    if template.fills is not None:
         mounts.append({"name": "data", "mountPath": MEMBER_PATH})
     return {
         "name": CONTAINER,
-        "image": wish.image,
+        "image": template.image,
         "imagePullPolicy": "IfNotPresent",
-        "command": list(wish.command),
+        "command": list(template.command),
         "env": env,
-        "resources": {"requests": dict(wish.requests), "limits": {"memory": wish.memory}},
+        "resources": {"requests": dict(template.requests), "limits": {"memory": template.memory}},
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,
@@ -295,18 +302,18 @@ def _container(wish: JobTemplate) -> Object:
     }
 
 
-def _volumes(wish: JobTemplate) -> list[Object]:
+def _volumes(template: JobTemplate) -> list[Object]:
     volumes: list[Object] = [{"name": "tmp", "emptyDir": {}}]
-    if wish.tls is not None:
-        volumes.append({"name": "tls", "secret": {"secretName": wish.tls, "defaultMode": 0o440}})
-    if wish.keys:
-        sources = [_files(files) for files in wish.keys]
+    if template.tls is not None:
+        volumes.append({"name": "tls", "secret": {"secretName": template.tls, "defaultMode": 0o440}})
+    if template.keys:
+        sources = [_files(files) for files in template.keys]
         volumes.append({"name": "key", "projected": {"defaultMode": 0o440, "sources": sources}})
-    volumes += store_volumes(wish.store, wish.claim)
-    if wish.member is not None:
-        volumes.append({"name": "member", "persistentVolumeClaim": {"claimName": wish.member, "readOnly": True}})
-    if wish.fills is not None:
-        volumes.append({"name": "data", "persistentVolumeClaim": {"claimName": wish.fills}})
+    volumes += store_volumes(template.store, template.claim)
+    if template.member is not None:
+        volumes.append({"name": "member", "persistentVolumeClaim": {"claimName": template.member, "readOnly": True}})
+    if template.fills is not None:
+        volumes.append({"name": "data", "persistentVolumeClaim": {"claimName": template.fills}})
     return volumes
 
 

@@ -153,14 +153,14 @@ def pooler(cluster: str) -> str:
     return f"{cluster}-pooler"
 
 
-def pooler_service(cluster: str, door: str) -> str:
+def pooler_service(cluster: str, suffix: str) -> str:
     """Return the name of the Deployment and Service of the `rw` or `ro` pooler."""
-    return f"{cluster}-pooler-{door}"
+    return f"{cluster}-pooler-{suffix}"
 
 
-def pooler_host(cluster: str, namespace: str, door: str) -> str:
+def pooler_host(cluster: str, namespace: str, suffix: str) -> str:
     """Return the DNS name that the pooler's clients connect to."""
-    return f"{pooler_service(cluster, door)}.{namespace}.svc"
+    return f"{pooler_service(cluster, suffix)}.{namespace}.svc"
 
 
 def pooler_tls(cluster: str) -> str:
@@ -168,9 +168,9 @@ def pooler_tls(cluster: str) -> str:
     return f"{cluster}-pooler-tls"
 
 
-def pooler_selector(cluster: str, door: str) -> dict[str, str]:
+def pooler_selector(cluster: str, suffix: str) -> dict[str, str]:
     """Return the selector for a pooler's Pods. The cluster's own selector never matches them."""
-    return {"matriarch.dev/pooler-of": cluster, "app.kubernetes.io/component": "pooler", POOLER_LABEL: door}
+    return {"matriarch.dev/pooler-of": cluster, "app.kubernetes.io/component": "pooler", POOLER_LABEL: suffix}
 
 
 def backup_account(cluster: str) -> str:

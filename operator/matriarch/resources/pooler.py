@@ -36,17 +36,17 @@ def pooler(b: Blueprint) -> list[Object]:
     if d is None:
         return []
     made = [*_account(b, d), _settings(b, d)]
-    for door in d.doors:
-        made += [_deployment(b, d, door), _service(b, door)]
+    for suffix in d.doors:
+        made += [_deployment(b, d, suffix), _service(b, suffix)]
         if d.instances > 1:
-            made.append(_budget(b, door))
+            made.append(_budget(b, suffix))
     return made
 
 
-def settings(b: Blueprint, d: PoolerDefaults, door: str) -> str:
+def settings(b: Blueprint, d: PoolerDefaults, suffix: str) -> str:
     """Render pgbouncer.ini for the `rw` or `ro` pooler."""
     pool = Pool(
-        host=f"{b.name}-{door}.{b.namespace}.svc",
+        host=f"{b.name}-{suffix}.{b.namespace}.svc",
         mode=d.pool_mode,
         minimum=d.min_connections,
         maximum=d.max_connections,
@@ -62,8 +62,8 @@ def settings(b: Blueprint, d: PoolerDefaults, door: str) -> str:
 def hosts(b: Blueprint) -> frozenset[str]:
     """Return the DNS names for the pooler's certificate."""
     found = set()
-    for door in ("rw", "ro"):
-        name = names.pooler_service(b.name, door)
+    for suffix in ("rw", "ro"):
+        name = names.pooler_service(b.name, suffix)
         found |= {name, f"{name}.{b.namespace}", f"{name}.{b.namespace}.svc", f"{name}.{b.namespace}.svc.cluster.local"}
     return frozenset(found)
 
@@ -79,7 +79,7 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": _metadata(b, names.pooler(b.name)),
-        "data": {f"pgbouncer-{door}.ini": settings(b, d, door) for door in d.doors},
+        "data": {f"pgbouncer-{suffix}.ini": settings(b, d, suffix) for suffix in d.doors},
     }
 
 
@@ -90,7 +90,7 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
         "apiGroups": ["discovery.k8s.io"],
         "resources": ["endpointslices"],
         "verbs": ["get", "list", "watch"],
-        "resourceNames": [f"{b.name}-{door}" for door in d.doors],
+        "resourceNames": [f"{b.name}-{suffix}" for suffix in d.doors],
     }
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(b, name)},
@@ -105,14 +105,14 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
     ]
 
 
-def _service(b: Blueprint, door: str) -> Object:
-    metadata = _metadata(b, names.pooler_service(b.name, door))
+def _service(b: Blueprint, suffix: str) -> Object:
+    metadata = _metadata(b, names.pooler_service(b.name, suffix))
     # Kubernetes copies this label to the EndpointSlices, where the agents look for it.
-    metadata["labels"][names.POOLER_LABEL] = door
+    metadata["labels"][names.POOLER_LABEL] = suffix
     port = {"name": "postgres", "port": PORT, "protocol": "TCP", "targetPort": PORT}
     spec = {
         "type": "ClusterIP",
-        "selector": names.pooler_selector(b.name, door),
+        "selector": names.pooler_selector(b.name, suffix),
         "ports": [port],
         # A cancel request uses a new connection, which must reach the PgBouncer that runs the query.
         "sessionAffinity": "ClientIP",
@@ -120,17 +120,17 @@ def _service(b: Blueprint, door: str) -> Object:
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
 
-def _budget(b: Blueprint, door: str) -> Object:
+def _budget(b: Blueprint, suffix: str) -> Object:
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
-        "metadata": _metadata(b, names.pooler_service(b.name, door)),
-        "spec": {"maxUnavailable": 1, "selector": {"matchLabels": names.pooler_selector(b.name, door)}},
+        "metadata": _metadata(b, names.pooler_service(b.name, suffix)),
+        "spec": {"maxUnavailable": 1, "selector": {"matchLabels": names.pooler_selector(b.name, suffix)}},
     }
 
 
-def _deployment(b: Blueprint, d: PoolerDefaults, door: str) -> Object:
-    selector = names.pooler_selector(b.name, door)
+def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
+    selector = names.pooler_selector(b.name, suffix)
     spec: Object = {
         "replicas": d.instances,
         "revisionHistoryLimit": 2,
@@ -145,16 +145,16 @@ def _deployment(b: Blueprint, d: PoolerDefaults, door: str) -> Object:
                     **selector,
                 }
             },
-            "spec": _pod(b, door),
+            "spec": _pod(b, suffix),
         },
     }
-    metadata = _metadata(b, names.pooler_service(b.name, door))
+    metadata = _metadata(b, names.pooler_service(b.name, suffix))
     text = json.dumps(spec, sort_keys=True)
     metadata["annotations"] = {names.POD_HASH: hashlib.sha256(text.encode()).hexdigest()[:16]}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
 
 
-def _pod(b: Blueprint, door: str) -> Object:
+def _pod(b: Blueprint, suffix: str) -> Object:
     spec: Object = {
         "serviceAccountName": names.pooler(b.name),
         "enableServiceLinks": False,
@@ -166,14 +166,14 @@ def _pod(b: Blueprint, door: str) -> Object:
             "fsGroup": USER,
             "seccompProfile": {"type": "RuntimeDefault"},
         },
-        "containers": [_container(b, door)],
+        "containers": [_container(b, suffix)],
         "volumes": [
             {"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "16Mi"}},
             {"name": "tmp", "emptyDir": {}},
             {"name": "settings", "configMap": {"name": names.pooler(b.name)}},
             {"name": "tls", "secret": {"secretName": names.pooler_tls(b.name), "defaultMode": 0o440}},
         ],
-        "affinity": _affinity(b, door),
+        "affinity": _affinity(b, suffix),
     }
     if pull := b.cluster.spec.image_pull_secrets:
         spec["imagePullSecrets"] = [{"name": s.name} for s in pull]
@@ -188,7 +188,7 @@ def _pod(b: Blueprint, door: str) -> Object:
     return spec
 
 
-def _container(b: Blueprint, door: str) -> Object:
+def _container(b: Blueprint, suffix: str) -> Object:
     return {
         "name": "pooler",
         "image": b.pooler_image,
@@ -197,7 +197,7 @@ def _container(b: Blueprint, door: str) -> Object:
         "env": [
             {"name": "MATRIARCH_CLUSTER", "value": b.name},
             {"name": "MATRIARCH_NAMESPACE", "value": b.namespace},
-            {"name": "MATRIARCH_POOLER", "value": door},
+            {"name": "MATRIARCH_POOLER", "value": suffix},
         ],
         "ports": [
             {"name": "postgres", "containerPort": PORT, "protocol": "TCP"},
@@ -240,8 +240,8 @@ def _resources(b: Blueprint) -> Object:
     return {"requests": requests, **({"limits": limits} if limits else {})}
 
 
-def _affinity(b: Blueprint, door: str) -> Object:
-    others = {"matchLabels": names.pooler_selector(b.name, door)}
+def _affinity(b: Blueprint, suffix: str) -> Object:
+    others = {"matchLabels": names.pooler_selector(b.name, suffix)}
     keys = ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
     terms = [
         {"weight": 100 // n, "podAffinityTerm": {"labelSelector": others, "topologyKey": key}}

@@ -22,7 +22,7 @@ def job_access(b: Blueprint) -> list[Object]:
 
 
 def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
-    slices = [*(f"{b.name}-{door}" for door in SERVICE_SUFFIXES), *instances]
+    slices = [*(f"{b.name}-{suffix}" for suffix in SERVICE_SUFFIXES), *instances]
     return [
         # List and watch are granted for a single name, so agents must select by metadata.name.
         _rule("coordination.k8s.io", "leases", ["get", "list", "watch", "update", "patch"], [b.name]),

@@ -55,8 +55,11 @@ def credentials(b: Blueprint, name: str, *, user: str, database: str, password: 
         "ca.crt": authority,
     }
     pooler = b.defaults.pooler
-    for door in pooler.doors if pooler is not None and name == names.app_secret(b.name) else ():
-        prefix, through = ("pooler-" if door == "rw" else "pooler-ro-"), names.pooler_host(b.name, b.namespace, door)
+    for suffix in pooler.doors if pooler is not None and name == names.app_secret(b.name) else ():
+        prefix, through = (
+            ("pooler-" if suffix == "rw" else "pooler-ro-"),
+            names.pooler_host(b.name, b.namespace, suffix),
+        )
         data |= {
             f"{prefix}host": through,
             f"{prefix}uri": login.uri(through),
@@ -64,7 +67,7 @@ def credentials(b: Blueprint, name: str, *, user: str, database: str, password: 
             f"{prefix}jdbc-uri": login.jdbc(through),
         }
         data["pgpass"] += login.pgpass(through)
-        data["service"] += "\n" + login.service(names.pooler_service(b.name, door), through, _TO_POOLER)
+        data["service"] += "\n" + login.service(names.pooler_service(b.name, suffix), through, _TO_POOLER)
     return _secret(b, name, data, owned=False)
 
 
@@ -107,7 +110,7 @@ def hosts(b: Blueprint, instance: str) -> frozenset[str]:
     """Return the DNS names for an instance's server certificate."""
     members = names.members_service(b.name)
     found = {instance, "localhost"}
-    for host in (f"{instance}.{members}", *(f"{b.name}-{door}" for door in ("rw", "ro", "r"))):
+    for host in (f"{instance}.{members}", *(f"{b.name}-{suffix}" for suffix in ("rw", "ro", "r"))):
         local = f"{host}.{b.namespace}"
         found |= {f"{local}.svc", f"{local}.svc.cluster.local"}
         if host.startswith(f"{b.name}-r"):

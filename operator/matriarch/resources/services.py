@@ -23,7 +23,8 @@ SERVICE_SUFFIXES = ("rw", "ro", "r")
 def services(b: Blueprint) -> list[Object]:
     """Build the Services `-rw` (primary), `-ro` (replicas) and `-r` (all), and the agents' headless Service."""
     made = [
-        _service(b, f"{b.name}-{door}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]}) for door in SERVICE_SUFFIXES
+        _service(b, f"{b.name}-{suffix}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]})
+        for suffix in SERVICE_SUFFIXES
     ]
     members = {
         "type": "ClusterIP",
@@ -39,7 +40,7 @@ def slices(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
 
     `instances` includes both existing and desired ones, because its peers must still find an instance that is leaving.
     """
-    made = [_slice(b, f"{b.name}-{door}", f"{b.name}-{door}", [POSTGRES]) for door in SERVICE_SUFFIXES]
+    made = [_slice(b, f"{b.name}-{suffix}", f"{b.name}-{suffix}", [POSTGRES]) for suffix in SERVICE_SUFFIXES]
     members = names.members_service(b.name)
     return [*made, *(_slice(b, i, members, list(MEMBER_PORTS), instance=i) for i in instances)]
 

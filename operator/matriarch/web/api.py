@@ -109,7 +109,7 @@ class Api:
         return _json(responses.migrations(cluster, found))
 
     def watch(
-        self, kind: str, told: Callable[[Object], dict[str, Any]]
+        self, kind: str, render: Callable[[Object], dict[str, Any]]
     ) -> Callable[[web.Request], Awaitable[web.Response]]:
         """Return the handler for a `GET` of one Backup or Restore by name."""
 
@@ -123,7 +123,7 @@ class Api:
                 found = await kube.get(kind, namespace, name)
             if found is None:
                 raise Refused(f"There is no {kind} {name} in namespace {namespace}.", reason="NotFound")
-            return _json(told(found))
+            return _json(render(found))
 
         return handler
 
@@ -250,8 +250,8 @@ def error_response(error: MatriarchError, unknown: str = "") -> web.Response:
         case Unauthorized():
             return _problem(401, "Unauthorized", str(error), {"WWW-Authenticate": "Bearer"})
         case ApiError(status=401):
-            said = "The token is invalid or has expired: get a new one."
-            return _problem(401, "Unauthorized", said, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
+            message = "The token is invalid or has expired: get a new one."
+            return _problem(401, "Unauthorized", message, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
         case WebhookUnavailable():
             return _problem(502, "Unavailable", error.said)
         case ApiError():

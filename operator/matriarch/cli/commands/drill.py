@@ -41,10 +41,10 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
                 f"There is no BackupSchedule {name} in namespace {here}. A drill restores a schedule's newest backup.",
                 reason="NotFound",
             )
-        wish = f"{time.time_ns() // 1_000_000}"  # unique for each request
-        await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: wish}}})
+        request_id = f"{time.time_ns() // 1_000_000}"  # unique for each request
+        await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: request_id}}})
         note(f"requested a drill of {name}")
-        return await _wait(kube, here, name, wish, timeout) if wait else None
+        return await _wait(kube, here, name, request_id, timeout) if wait else None
 
     found = call(work, namespace)
     if found is None:
@@ -61,28 +61,28 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
         raise SystemExit(Exit.DEGRADED)
 
 
-async def _wait(kube: Kube, namespace: str, name: str, wish: str, timeout: float) -> Mapping[str, Any]:
+async def _wait(kube: Kube, namespace: str, name: str, request_id: str, timeout: float) -> Mapping[str, Any]:
     """Wait for the requested drill and return its record. Raises Unavailable after `timeout` seconds."""
-    end, said = time.monotonic() + timeout, False
+    end, announced = time.monotonic() + timeout, False
     while time.monotonic() < end:
         found = await kube.get("BackupSchedule", namespace, name)
         if found is None:
             raise Refused(f"BackupSchedule {name} was deleted.", reason="NotFound")
-        if (record := find_drill_record(found, wish)) is not None:
+        if (record := find_drill_record(found, request_id)) is not None:
             return record
         active = ((found.get("status") or {}).get("drill") or {}).get("active")
-        if active and not said:
+        if active and not announced:
             note(f"Job {active['job']} is restoring Backup {active['backup']}")
-            said = True
+            announced = True
         await asyncio.sleep(_POLL_SECONDS)
     raise Unavailable(f"The drill of {name} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
-def find_drill_record(schedule: Object, wish: str) -> Mapping[str, Any] | None:
-    """Return the record of the drill requested as `wish`, or None until it has finished."""
+def find_drill_record(schedule: Object, request_id: str) -> Mapping[str, Any] | None:
+    """Return the record of the drill requested as `request_id`, or None until it has finished."""
     status = schedule.get("status") or {}
     drills = status.get("drill") or {}
-    if drills.get("handled") != wish or drills.get("active"):
+    if drills.get("handled") != request_id or drills.get("active"):
         return None
     record: Mapping[str, Any] | None = status.get("lastDrill")
     return record

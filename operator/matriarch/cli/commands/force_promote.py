@@ -31,21 +31,21 @@ class TakeoverChoice:
 
 
 def promote(name: str, instance: str, namespace: str | None, *, yes: bool) -> None:
-    async def look(kube: Kube, here: str) -> TakeoverChoice:
+    async def read_choice(kube: Kube, here: str) -> TakeoverChoice:
         obj = await cluster.get_replicated_cluster(kube, here, name)
         return plan_takeover(obj, instance, await _lease(kube, here, name))
 
-    found = cluster.call(look, namespace)
+    found = cluster.call(read_choice, namespace)
     note(printable(describe_data_loss(found)))
     confirm(f"Make {instance} the primary of {name} and accept this data loss?", yes=yes)
 
     async def ask(kube: Kube, here: str) -> str:
         # The timestamp makes a repeated request for the same epoch distinct.
-        wish = f"{instance}@{found.epoch}@{int(time.time())}"
-        told = await request_promotion(kube, here, name, TAKEOVER, wish)
-        if told.get("state") != "done":
-            raise Refused(f"The promotion failed: {told.get('message')}", reason="TakeoverRefused")
-        return f"{told.get('message')} The cluster's PossibleLoss condition shows what may have been lost."
+        request = f"{instance}@{found.epoch}@{int(time.time())}"
+        result = await request_promotion(kube, here, name, TAKEOVER, request)
+        if result.get("state") != "done":
+            raise Refused(f"The promotion failed: {result.get('message')}", reason="TakeoverRefused")
+        return f"{result.get('message')} The cluster's PossibleLoss condition shows what may have been lost."
 
     show(printable(cluster.call(ask, namespace, interrupted=interrupt_message(name, TAKEOVER))))
 

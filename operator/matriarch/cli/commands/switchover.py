@@ -31,11 +31,11 @@ def switchover(name: str, to: str | None, namespace: str | None) -> None:
         if (problem := check_target(obj, target)) is not None:
             raise problem
         # The controller handles each value once. The timestamp makes a repeated request distinct.
-        wish = f"{target}@{int(time.time())}"
-        told = await request_promotion(kube, here, name, SWITCHOVER, wish)
-        if told.get("state") != "done":
-            raise Refused(f"The switchover failed: {told.get('message')}", reason="SwitchoverRefused")
-        return str(told.get("message") or f"{target} is primary.")
+        request = f"{target}@{int(time.time())}"
+        result = await request_promotion(kube, here, name, SWITCHOVER, request)
+        if result.get("state") != "done":
+            raise Refused(f"The switchover failed: {result.get('message')}", reason="SwitchoverRefused")
+        return str(result.get("message") or f"{target} is primary.")
 
     show(printable(cluster.call(work, namespace, interrupted=interrupt_message(name, SWITCHOVER))))
 
@@ -48,23 +48,23 @@ def interrupt_message(name: str, annotation: str) -> str:
     )
 
 
-async def request_promotion(kube: Kube, namespace: str, name: str, annotation: str, wish: str) -> Object:
-    """Set the annotation to `wish` and return the resulting `status.switchover`.
+async def request_promotion(kube: Kube, namespace: str, name: str, annotation: str, request: str) -> Object:
+    """Set the annotation to `request` and return the resulting `status.switchover`.
 
     Raises Unavailable on timeout, after withdrawing the request if the operator has not started it.
     """
-    await _annotate(kube, namespace, name, annotation, wish)
-    note(printable(f"requested the promotion of {wish.partition('@')[0]}"))
+    await _annotate(kube, namespace, name, annotation, request)
+    note(printable(f"requested the promotion of {request.partition('@')[0]}"))
     try:
-        return await wait_for_result(kube, namespace, name, _HANDLED[annotation], wish)
+        return await wait_for_result(kube, namespace, name, _HANDLED[annotation], request)
     except RequestIgnored as error:
         # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
         await _annotate(kube, namespace, name, annotation, None)
         raise Unavailable(f"{error} Check that the operator is running. The request was withdrawn.") from None
 
 
-async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, wish: str | None) -> None:
-    await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: wish}}})
+async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, request: str | None) -> None:
+    await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: request}}})
 
 
 def check_target(obj: Object, target: str) -> Refused | None:
@@ -118,7 +118,7 @@ class RequestIgnored(Unavailable):
     """The operator did not acknowledge the request in time."""
 
 
-async def wait_for_result(kube: Kube, namespace: str, name: str, kind: str, wish: str) -> Object:
+async def wait_for_result(kube: Kube, namespace: str, name: str, kind: str, request: str) -> Object:
     """Poll until the request has finished, and return `status.switchover`. `kind` is a field of `status.handled`.
 
     Raises RequestIgnored if the operator does not respond, or Unavailable if it started but did not finish in time.
@@ -129,12 +129,12 @@ async def wait_for_result(kube: Kube, namespace: str, name: str, kind: str, wish
             status: Any = (await cluster.get_cluster(kube, namespace, name)).get("status", {})
         except Unavailable:  # the API server may be back soon
             status = {}
-        told: Object = status.get("switchover") or {}
-        if (status.get("handled") or {}).get(kind) == wish:
-            if told.get("state") != "running":
-                return told
+        result: Object = status.get("switchover") or {}
+        if (status.get("handled") or {}).get(kind) == request:
+            if result.get("state") != "running":
+                return result
             if not heard:
-                note(printable(f"{told.get('to')} is taking over"))
+                note(printable(f"{result.get('to')} is taking over"))
             heard = True
         await asyncio.sleep(POLL_SECONDS)
     if heard:

@@ -220,8 +220,8 @@ def render_backups(found: list[Object]) -> str:
 
 
 def _warnings(backup: Object) -> list[str]:
-    name, said = backup["metadata"]["name"], backup.get("status", {}).get("warnings") or ()
-    return [terminal.printable(f"warning: {name}: {warning}") for warning in said]
+    name, warnings = backup["metadata"]["name"], backup.get("status", {}).get("warnings") or ()
+    return [terminal.printable(f"warning: {name}: {warning}") for warning in warnings]
 
 
 def make_backup(
@@ -317,14 +317,14 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
     Polling continues while the API server is unavailable. Raises Unavailable after `timeout` seconds.
     """
     kind, meta = obj["kind"], obj["metadata"]
-    said, end = "", time.monotonic() + timeout
+    last_note, end = "", time.monotonic() + timeout
     while time.monotonic() < end:
         try:
             found = await kube.get(kind, meta["namespace"], meta["name"])
         except Unavailable as error:
-            if said != str(error):
-                said = str(error)
-                note(terminal.printable(f"{said}; retrying, the operation continues in Kubernetes"))
+            if last_note != str(error):
+                last_note = str(error)
+                note(terminal.printable(f"{last_note}; retrying, the operation continues in Kubernetes"))
             await asyncio.sleep(POLL_SECONDS)
             continue
         if found is None:
@@ -332,8 +332,8 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
         if is_true(found, "Complete") or is_true(found, "Failed"):
             return found
         text = terminal.printable(progress_line(found))
-        if text and text != said:
-            said = text
+        if text and text != last_note:
+            last_note = text
             note(text)
         await asyncio.sleep(POLL_SECONDS)
     raise Unavailable(f"{kind} {meta['name']} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
@@ -367,8 +367,8 @@ def _report_result(obj: Object, *, wait: bool, as_json: bool) -> None:
 def restart(name: str, namespace: str | None) -> None:
     async def work(kube: Kube, here: str) -> None:
         await get_cluster(kube, here, name)
-        wish = {RESTART: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}  # any value that the Pods do not have yet
-        await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": wish}})
+        annotation = {RESTART: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}  # any value that the Pods do not have yet
+        await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": annotation}})
 
     call(work, namespace)
     show(printable(f"Requested a rolling restart of {name}; see `matriarch status {name}`."))

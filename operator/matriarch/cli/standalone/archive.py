@@ -27,13 +27,13 @@ def expire(
 
     async def work() -> tuple[engine.ArchiveSnapshot, ExpiryAction]:
         where = open_store(parse_store(store, endpoint))
-        looked = await asyncio.to_thread(engine.plan_expiry, where, read_keys(key_files), window)
+        snapshot = await asyncio.to_thread(engine.plan_expiry, where, read_keys(key_files), window)
         if dry_run:
-            return looked, looked.turn
-        return looked, await asyncio.to_thread(engine.apply_expiry, where, looked)
+            return snapshot, snapshot.turn
+        return snapshot, await asyncio.to_thread(engine.apply_expiry, where, snapshot)
 
-    looked, turn = terminal.run(work(), line=lambda: "inspecting the WAL archive")
-    plan, going = looked.plan, turn.gone or looked.plan.gone
+    snapshot, turn = terminal.run(work(), line=lambda: "inspecting the WAL archive")
+    plan, going = snapshot.plan, turn.gone or snapshot.plan.gone
     if as_json:
         show_json(
             {
@@ -41,11 +41,11 @@ def expire(
                 "dryRun": dry_run,
                 "before": format_lsn(plan.before),
                 "files": list(going),
-                "bytes": looked.size(going),
-                "kept": len(looked.archive.files) - len(going),
+                "bytes": snapshot.size(going),
+                "kept": len(snapshot.archive.files) - len(going),
                 "until": None if turn.until is None else turn.until.isoformat(timespec="seconds"),
                 "frozen": plan.frozen,
-                "notUnderstood": list(looked.listing.strange),
+                "notUnderstood": list(snapshot.listing.strange),
             }
         )
         return
@@ -53,13 +53,13 @@ def expire(
         note(f"warning: {plan.frozen}")
         return
     if not going:
-        show(f"Nothing to delete: the backups and the recovery window need all {len(looked.archive.files)} files.")
+        show(f"Nothing to delete: the backups and the recovery window need all {len(snapshot.archive.files)} files.")
         return
     if dry_run:
         for name in going:
             show(name)
-    show(f"{len(going)} files, {size(looked.size(going))}, {_describe_step(turn, dry_run=dry_run)}")
-    if window is not None and not any(b.finished <= looked.archive.now - window for b in looked.archive.backups):
+    show(f"{len(going)} files, {size(snapshot.size(going))}, {_describe_step(turn, dry_run=dry_run)}")
+    if window is not None and not any(b.finished <= snapshot.archive.now - window for b in snapshot.archive.backups):
         note(
             f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
         )

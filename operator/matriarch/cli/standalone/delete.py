@@ -21,13 +21,13 @@ def delete(
     """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
     where, keys = open_store(parse_store(store, endpoint)), read_keys(key_files)
 
-    async def look() -> dict[str, Manifest]:
+    async def read_manifests() -> dict[str, Manifest]:
         await asyncio.to_thread(where.check)
         await asyncio.to_thread(ownership.require_cluster, where)
         found = [await asyncio.to_thread(catalog.find, where, name) for name in wanted]
         return {manifest.body.id: manifest.light for manifest in found}
 
-    chosen = terminal.run(look(), line=lambda: "reading manifests")
+    chosen = terminal.run(read_manifests(), line=lambda: "reading manifests")
     if not yes:
         for manifest in chosen.values():
             note(f"{manifest.body.file}, {size(manifest.body.stored_size)}, finished {ago(manifest.body.finished)}")
@@ -37,8 +37,8 @@ def delete(
         # Use the IDs, because another backup may have become the latest.
         return await asyncio.to_thread(expire.delete, where, tuple(chosen), keys, allow_last_good=last_good)
 
-    said = "any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones"
-    done = terminal.run(work(), line=lambda: "deleting", interrupted=said)
+    warning = "any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones"
+    done = terminal.run(work(), line=lambda: "deleting", interrupted=warning)
     gone = [chosen[backup_id].body.file for backup_id in done]
     if as_json:
         show_json({"deleted": gone})

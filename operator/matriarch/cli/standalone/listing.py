@@ -47,8 +47,8 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
         known = await asyncio.to_thread(catalog.read_catalog, where)
-        looks = lineage.ChainInspector(where, known, keys)
-        states = {m.body.id: await asyncio.to_thread(_state, where, m, keys, looks) for m in known.manifests}
+        inspector = lineage.ChainInspector(where, known, keys)
+        states = {m.body.id: await asyncio.to_thread(_state, where, m, keys, inspector) for m in known.manifests}
         elsewhere = [] if known.manifests or known.broken else await asyncio.to_thread(ownership.folders, where)
         return known, states, elsewhere
 
@@ -103,7 +103,7 @@ def _type(manifest: Manifest) -> str:
     return "incremental" if lineage.parent_of(manifest.body) is not None else manifest.body.kind
 
 
-def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: lineage.ChainInspector) -> _State:
+def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], inspector: lineage.ChainInspector) -> _State:
     """Determine a backup's state without reading its data."""
     stored = store.size(manifest.body.object.path)
     if stored is None:
@@ -112,7 +112,7 @@ def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], looks: linea
         return _State("incomplete: its data has another size", usable=False)
     if manifest.body.suspect:
         return _State("Suspect: pages were bad when it was made", usable=False)
-    if lineage.parent_of(manifest.body) is not None and (fault := looks.fault(manifest.body.id)) is not None:
+    if lineage.parent_of(manifest.body) is not None and (fault := inspector.fault(manifest.body.id)) is not None:
         return _State(f"incomplete: {fault}", usable=False)
     if manifest.body.encryption is None:
         return _State("complete, unencrypted", usable=True)

@@ -184,7 +184,7 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
     )
     keys = read_keys(key_files)
 
-    async def look() -> ArchiveConfig:
+    async def read_config() -> ArchiveConfig:
         """Check the directory and the archive now, because the service would only log their errors."""
         try:
             system = WalDirectory(directory).system_identifier()
@@ -202,7 +202,7 @@ def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: l
             stop.set()
         return found
 
-    config = terminal.run(look(), line=lambda: "inspecting the WAL archive")
+    config = terminal.run(read_config(), line=lambda: "inspecting the WAL archive")
     note(f"start PostgreSQL in {directory} now; stop this command with Ctrl-C once it accepts writes")
     try:
         terminal.run(archive.amain(config, keys))

@@ -48,7 +48,7 @@ def postpone_archiving(plan: Plan, view: ClusterView) -> Plan:
     This applies while the key is missing, because WAL that cannot be archived would accumulate on the volume.
     """
     config = Ref("ConfigMap", names.config(view.blueprint.name))
-    told = view.existing.get(config)
-    if told is not None and "archive" in json.loads(told["data"][KEY]):
+    config_map = view.existing.get(config)
+    if config_map is not None and "archive" in json.loads(config_map["data"][KEY]):
         return plan
     return replace(plan, actions=tuple(a for a in plan.actions if a != Apply(config)))

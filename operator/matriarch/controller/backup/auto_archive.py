@@ -77,18 +77,18 @@ async def next_archive_status(
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
         begun = _on_lease((lease or {}).get("metadata", {}).get("annotations") or {})
     wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
-    look = _collect_facts(cluster, wal, open_, env)
+    facts = _collect_facts(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
         # Remember the last store that worked, in case the archive is later removed from the spec.
-        found = AutoArchiveState(store=wal.name, proven=True) if look.stored and wal is not None else begun
+        found = AutoArchiveState(store=wal.name, proven=True) if facts.stored and wal is not None else begun
         return _status(found) if found is not None and found.proven else None
-    can = wants_to_begin(begun, look) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
-    found = step(begun, look, can_begin=can)
+    can = wants_to_begin(begun, facts) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
+    found = step(begun, facts, can_begin=can)
     if found is None:
         return None
     if found.works and wal is not None and not await _is_read_here(cluster, defaults, wal, env):
         why = f"the key of store {wal.name} is a public key, and archiving must decrypt stored WAL to compare it."
-        found = AutoArchiveState(store=wal.name, gave_up=look.now, why=why)
+        found = AutoArchiveState(store=wal.name, gave_up=facts.now, why=why)
     return _status(found)
 
 
@@ -102,11 +102,11 @@ async def wait_for_archive(
     asked, made = wal_archive(cluster.spec), parse_time(backup["metadata"]["creationTimestamp"])
     if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
         return None
-    begun, look = _noted(cluster), _collect_facts(cluster, None, open_, env)
+    begun, facts = _noted(cluster), _collect_facts(cluster, None, open_, env)
     if begun is not None and begun.works and not begun.proven:
-        late = look.now - (begun.since or look.now) > WITHIN
+        late = facts.now - (begun.since or facts.now) > WITHIN
     else:
-        late = not wants_to_begin(begun, look) or made is None or look.now - made > PODS_WITHIN
+        late = not wants_to_begin(begun, facts) or made is None or facts.now - made > PODS_WITHIN
     if late or not await _can_begin(cluster, defaults, env):
         return None
     message = "Waiting for WAL archiving to start, so that no WAL is missing after this backup."
@@ -127,15 +127,17 @@ def _collect_facts(
     cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
 ) -> AutoArchiveFacts:
     """Collect the facts for the automatic archive's rules. `wal` is the effective archive."""
-    default, told = wal_archive(cluster.spec), cluster.status.wal_archive
+    default, archive = wal_archive(cluster.spec), cluster.status.wal_archive
     made = [
         parse_time(b["metadata"]["creationTimestamp"])
         for b in open_
         if default is not None and b["spec"].get("method") == "physical" and _into(b, cluster, default)
     ]
     true = {c.type for c in cluster.status.conditions if c.status == "True"}
-    stored = told is not None and told.last_stored_at is not None and wal is not None and told.store == wal.name
-    idle = "ArchivingWal" in true and told is not None and not told.pending
+    stored = (
+        archive is not None and archive.last_stored_at is not None and wal is not None and archive.store == wal.name
+    )
+    idle = "ArchivingWal" in true and archive is not None and not archive.pending
     return AutoArchiveFacts(
         now=env.now(),
         buckets=tuple(_buckets(cluster)),
@@ -144,7 +146,7 @@ def _collect_facts(
         stored=stored,
         failing=not idle and cluster.status.primary is not None and not _outdated(cluster),
         pressure="VolumePressure" in true,
-        problem=(told.message if told is not None else None) or "",
+        problem=(archive.message if archive is not None else None) or "",
     )
 
 
@@ -189,11 +191,11 @@ def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveD
 def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
     found = cluster.status.backup.archive if cluster.status.backup is not None else None
     if found is None:
-        told, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
-        if told is None or told.last_stored_at is None or not buckets:
+        archive, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
+        if archive is None or archive.last_stored_at is None or not buckets:
             return None
         # The spec asked for this archive until now, under an operator version that did not record it.
-        return AutoArchiveState(store=told.store or buckets[0], proven=True)
+        return AutoArchiveState(store=archive.store or buckets[0], proven=True)
     return AutoArchiveState(
         store=found.store,
         proven=bool(found.proven),

@@ -153,8 +153,8 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
 
 def _waits_for_backup(restore: Object) -> bool:
     status = restore.get("status") or {}
-    said = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
-    return status.get("phase") == Phase.PENDING and BUSY in said
+    reasons = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
+    return status.get("phase") == Phase.PENDING and BUSY in reasons
 
 
 def is_choosing(restore: Object, now: datetime) -> bool:
@@ -176,9 +176,9 @@ def _named(restore: Object) -> str:
     return "" if wanted == "latest" or names.is_short(wanted) else wanted
 
 
-def cluster_store_location(around: BackupContext, wanted: str | None) -> StoreLocation | None:
+def cluster_store_location(context: BackupContext, wanted: str | None) -> StoreLocation | None:
     """Return the location of the named store in the cluster's current spec. The default is the first store."""
-    cluster, defaults = around.cluster, around.defaults
+    cluster, defaults = context.cluster, context.defaults
     if cluster is None or defaults is None or cluster.spec.backup is None:
         return None
     stores: Iterable[BackupStore] = cluster.spec.backup.stores
@@ -188,41 +188,41 @@ def cluster_store_location(around: BackupContext, wanted: str | None) -> StoreLo
     identifier = cluster.status.system_identifier
     return StoreLocation(
         store=store,
-        folder=backup_store.folder(around.namespace, around.name, identifier) if identifier else "",
+        folder=backup_store.folder(context.namespace, context.name, identifier) if identifier else "",
         key=defaults.backup_keys[store.name],
-        cluster=around.name,
+        cluster=context.name,
     )
 
 
-def beside_archive(around: BackupContext, place: StoreLocation | None) -> bool:
+def beside_archive(context: BackupContext, place: StoreLocation | None) -> bool:
     """Return whether the cluster currently archives WAL to this location.
 
     A restore reads only one store. The folder must match too, because a cluster whose files were replaced continues in
     a new folder.
     """
-    wanted = around.defaults.wal_archive if around.defaults is not None else None
-    archive = cluster_store_location(around, wanted.name) if wanted is not None else None
+    wanted = context.defaults.wal_archive if context.defaults is not None else None
+    archive = cluster_store_location(context, wanted.name) if wanted is not None else None
     if place is None or archive is None or not archive.folder:
         return False
     return backup_store.address(archive) == backup_store.address(place)
 
 
-def is_base(around: BackupContext, backup: Object) -> bool:
+def is_base(context: BackupContext, backup: Object) -> bool:
     """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
     place = backup_store.location_of(Backup.model_validate(backup))
-    return backup["spec"].get("method") == "physical" and beside_archive(around, place)
+    return backup["spec"].get("method") == "physical" and beside_archive(context, place)
 
 
-async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None:
+async def prepare(env: Env, context: BackupContext, place: StoreLocation) -> None:
     """Create the operator-managed encryption key, and create or expand the claim of a local store."""
-    await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
-    wanted = backup_store.desired_claim(place, around.namespace, labels(around.name, "store"))
+    await encryption_key.ensure(env.kube, context.namespace, context.name, place, context.backups)
+    wanted = backup_store.desired_claim(place, context.namespace, labels(context.name, "store"))
     if wanted is None:
         return
-    there = await env.kube.get(wanted["kind"], around.namespace, wanted["metadata"]["name"])
+    there = await env.kube.get(wanted["kind"], context.namespace, wanted["metadata"]["name"])
     if there is not None:
         await encryption_key.protect_from_pruning(env.kube, there, wanted["metadata"]["labels"])
-        await _grow(env, around, there, wanted)
+        await _grow(env, context, there, wanted)
         return
     try:
         await env.kube.create(wanted)
@@ -230,12 +230,12 @@ async def prepare(env: Env, around: BackupContext, place: StoreLocation) -> None
         if not e.exists:
             raise
     except (Forbidden, Invalid) as e:  # a quota or a policy; whatever needs the claim reports it as missing
-        if around.cluster_object is not None:
-            told = f"Cannot create the backup store volume {wanted['metadata']['name']}: {e}"
-            await env.recorder.record(around.cluster_object, "StoreNotMade", told, kind="Warning")
+        if context.cluster_object is not None:
+            message = f"Cannot create the backup store volume {wanted['metadata']['name']}: {e}"
+            await env.recorder.record(context.cluster_object, "StoreNotMade", message, kind="Warning")
 
 
-async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) -> None:
+async def _grow(env: Env, context: BackupContext, there: Object, wanted: Object) -> None:
     """Expand the claim if the spec asks for more. Kubernetes cannot shrink a claim, and resizes only bound ones."""
     name, size = wanted["metadata"]["name"], wanted["spec"]["resources"]["requests"]["storage"]
     ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()
@@ -244,11 +244,11 @@ async def _grow(env: Env, around: BackupContext, there: Object, wanted: Object) 
         return
     merge = {"spec": {"resources": {"requests": {"storage": size}}}}
     try:
-        await env.kube.patch("PersistentVolumeClaim", around.namespace, name, merge)
+        await env.kube.patch("PersistentVolumeClaim", context.namespace, name, merge)
     except (Forbidden, Invalid) as e:  # the storage class cannot expand; backups continue with the current size
-        if around.cluster_object is not None:
-            told = f"Cannot expand the backup store volume {name} to {size}: {e}"
-            await env.recorder.record(around.cluster_object, "StoreNotGrown", told, kind="Warning")
+        if context.cluster_object is not None:
+            message = f"Cannot expand the backup store volume {name} to {size}: {e}"
+            await env.recorder.record(context.cluster_object, "StoreNotGrown", message, kind="Warning")
 
 
 def is_finished(backup: Object) -> bool:

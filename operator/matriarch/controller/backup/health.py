@@ -54,30 +54,30 @@ def wake(env: Env, cluster: Object) -> None:
         env.queue.add_after(key, CHECK_INTERVAL)
 
 
-async def report(env: Env, around: BackupContext) -> None:
+async def report(env: Env, context: BackupContext) -> None:
     """Write the cluster's backup status if it changed. Also create the encryption key if the spec needs one."""
-    cluster = around.cluster_object
-    if cluster is None or around.cluster is None or cluster["metadata"].get("deletionTimestamp"):
-        METRICS.clusters.pop((around.namespace, around.name), None)
+    cluster = context.cluster_object
+    if cluster is None or context.cluster is None or cluster["metadata"].get("deletionTimestamp"):
+        METRICS.clusters.pop((context.namespace, context.name), None)
         return
-    if (place := cluster_store_location(around, None)) is not None:
-        await prepare(env, around, place)
-    keys = await store_keys.read_store_keys(env, around)
-    healthy = _healthy(around)
-    aims = objectives.evaluate_objectives(around)
-    tended = await store_maintenance.maintain_stores(env, around)
-    gone = await store_keys.missing_key_condition(env, around, keys, tended.stores)
+    if (place := cluster_store_location(context, None)) is not None:
+        await prepare(env, context, place)
+    keys = await store_keys.read_store_keys(env, context)
+    healthy = _healthy(context)
+    aims = objectives.evaluate_objectives(context)
+    tended = await store_maintenance.maintain_stores(env, context)
+    gone = await store_keys.missing_key_condition(env, context, keys, tended.stores)
     wanted = [
         healthy,
         *keys.conditions,
         *([gone] if gone else []),
-        *_restoring(around),
+        *_restoring(context),
         *aims.conditions,
         *tended.conditions,
     ]
-    status: dict[str, Any] = {"backup": _summary(around, keys)}
-    if around.defaults is not None and (
-        begun := await auto_archive.next_archive_status(around.cluster, around.defaults, around.open, env)
+    status: dict[str, Any] = {"backup": _summary(context, keys)}
+    if context.defaults is not None and (
+        begun := await auto_archive.next_archive_status(context.cluster, context.defaults, context.open, env)
     ):
         status["backup"]["archive"] = begun
     if aims.status is not None:
@@ -85,24 +85,24 @@ async def report(env: Env, around: BackupContext) -> None:
     if tended.stores:
         status["backup"]["stores"] = store_keys.with_key_ids(tended.stores, keys)
     there = cluster.get("status") or {}
-    METRICS.clusters[around.namespace, around.name] = {
+    METRICS.clusters[context.namespace, context.name] = {
         **backup_gauges(
             there,
             status["backup"],
-            around.backups,
+            context.backups,
             (healthy.status, healthy.reason),
-            around.now,
-            key_gone=gone is not None if encryption_key.needs(around.backups) or gone else None,
+            context.now,
+            key_gone=gone is not None if encryption_key.needs(context.backups) or gone else None,
         ),
         **aims.figures,
     }
     ours = [c for c in there.get("conditions") or () if c.get("type") in TYPES]
     generation = cluster["metadata"].get("generation", 0)
-    status["conditions"] = conditions(ours, wanted, generation, rfc3339(around.now))
+    status["conditions"] = conditions(ours, wanted, generation, rfc3339(context.now))
     same = status["backup"] == (there.get("backup") or {}) and aims.status == there.get("objectives")
     if same and status["conditions"] == ours:
         return
-    metadata = {"name": around.name, "namespace": around.namespace}
+    metadata = {"name": context.name, "namespace": context.namespace}
     try:
         await env.kube.apply_status(
             {"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager=MANAGER
@@ -111,19 +111,19 @@ async def report(env: Env, around: BackupContext) -> None:
         return  # the cluster was deleted meanwhile
     if status["backup"].get("archive") != (there.get("backup") or {}).get("archive"):
         # Reconfigure the instances now, because the first backup waits for them to start archiving.
-        env.queue.add(Key("DatabaseCluster", around.namespace, around.name))
+        env.queue.add(Key("DatabaseCluster", context.namespace, context.name))
 
 
-def _healthy(around: BackupContext) -> Condition:
-    failed = _newest(around, Phase.FAILED)
-    complete = _newest(around, Phase.COMPLETE)
-    suspect = _newest(around, Phase.COMPLETE, suspect=True)
-    due, broken = _due(around)
+def _healthy(context: BackupContext) -> Condition:
+    failed = _newest(context, Phase.FAILED)
+    complete = _newest(context, Phase.COMPLETE)
+    suspect = _newest(context, Phase.COMPLETE, suspect=True)
+    due, broken = _due(context)
     failure = (failed or {}).get("status") or {}
     status, reason, message = backup_health(
         HealthFacts(
-            configured=cluster_store_location(around, None) is not None,
-            now=around.now,
+            configured=cluster_store_location(context, None) is not None,
+            now=context.now,
             last_success=_finished(complete),
             last_failure=_finished(failed),
             last_failure_name=failed["metadata"]["name"] if failed else "",
@@ -132,48 +132,48 @@ def _healthy(around: BackupContext) -> Condition:
             last_suspect_name=suspect["metadata"]["name"] if suspect else "",
             due=due,
             broken=broken,
-            succeeded={schedule["metadata"]["name"]: _succeeded(schedule, around) for schedule in around.schedules},
-            archives=_archives(around),
-            replaced=complete is None and _replaced(around),
+            succeeded={schedule["metadata"]["name"]: _succeeded(schedule, context) for schedule in context.schedules},
+            archives=_archives(context),
+            replaced=complete is None and _replaced(context),
         )
     )
     return Condition("BackupHealthy", status, reason, message)
 
 
-def _archives(around: BackupContext) -> bool | None:
-    place = cluster_store_location(around, None)
-    if around.defaults is None or around.is_sqlite or place is None or place.store.local is not None:
+def _archives(context: BackupContext) -> bool | None:
+    place = cluster_store_location(context, None)
+    if context.defaults is None or context.is_sqlite or place is None or place.store.local is not None:
         return None
-    settings = around.cluster.spec.backup if around.cluster is not None else None
+    settings = context.cluster.spec.backup if context.cluster is not None else None
     if settings is not None and settings.wal_archive is not None and settings.wal_archive.enabled is False:
         return None  # the user disabled archiving on purpose
-    return around.defaults.wal_archive is not None
+    return context.defaults.wal_archive is not None
 
 
-def _replaced(around: BackupContext) -> bool:
+def _replaced(context: BackupContext) -> bool:
     """Return whether this cluster's data has been replaced, and backups of the earlier data exist."""
-    made = parse_time(around.cluster.metadata.creation_timestamp) if around.cluster is not None else None
-    own = {b["metadata"]["name"] for b in around.own}
-    ended = (_finished(b) for b in around.backups if b["metadata"]["name"] not in own)
+    made = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
+    own = {b["metadata"]["name"] for b in context.own}
+    ended = (_finished(b) for b in context.backups if b["metadata"]["name"] not in own)
     return made is not None and any(time is not None and time > made for time in ended)
 
 
-def _restoring(around: BackupContext) -> list[Condition]:
+def _restoring(context: BackupContext) -> list[Condition]:
     """Return the Restoring condition while a Restore runs.
 
     A new cluster accepts connections before its data is loaded, so clients must wait for this condition to disappear.
     """
-    if around.restoring is None:
+    if context.restoring is None:
         return []
-    name = around.restoring["metadata"]["name"]
+    name = context.restoring["metadata"]["name"]
     message = f"Restore {name} is restoring this cluster's data: do not use the cluster until it is complete."
     return [Condition("Restoring", "True", "RestoreInProgress", message)]
 
 
-def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
-    complete, failed = _newest(around, Phase.COMPLETE), _newest(around, Phase.FAILED)
+def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
+    complete, failed = _newest(context, Phase.COMPLETE), _newest(context, Phase.FAILED)
     status = (complete or {}).get("status") or {}
-    place = cluster_store_location(around, None)
+    place = cluster_store_location(context, None)
     success, failure = _finished(complete), _finished(failed)
     found = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
@@ -186,14 +186,14 @@ def _summary(around: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     return {key: value for key, value in found.items() if value is not None}
 
 
-def _newest(around: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
+def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
     """Return the Backup in this phase that finished last.
 
     Backups that were recreated without their status are ignored, because they do not reflect the health of backups.
     """
     ended = [
         b
-        for b in around.own
+        for b in context.own
         if (b.get("status") or {}).get("phase") == phase
         and _finished(b)
         and is_suspect(b) == suspect
@@ -206,37 +206,37 @@ def _finished(backup: Object | None) -> datetime | None:
     return parse_time(((backup or {}).get("status") or {}).get("finishedAt"))
 
 
-def _due(around: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
+def _due(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
     """Return when each schedule was last due, and why any broken schedule will never run.
 
     A run counts as due only if its backup should have completed by now.
     """
     found: dict[str, datetime | None] = {}
     broken: dict[str, str] = {}
-    for schedule in around.schedules:
+    for schedule in context.schedules:
         spec = schedule["spec"]
         if spec.get("suspend"):
             continue
-        fires, refusal = cron.read(spec["cron"], spec.get("timeZone"), around.now - OVERDUE_AFTER)
+        fires, refusal = cron.read(spec["cron"], spec.get("timeZone"), context.now - OVERDUE_AFTER)
         if fires.next is None:
             broken[schedule["metadata"]["name"]] = refusal or "The cron expression never fires: no date matches it."
             continue
         last = fires.last
-        since = cron.counts_from(BackupSchedule.model_validate(schedule), around.now)
+        since = cron.counts_from(BackupSchedule.model_validate(schedule), context.now)
         found[schedule["metadata"]["name"]] = last if last is not None and last > since else None
     return found, broken
 
 
-def _succeeded(schedule: Object, around: BackupContext) -> datetime | None:
+def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
     """Return when the schedule's newest good backup finished.
 
     A manual backup also counts if it used the same method and the same store.
     """
     name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
-    place = cluster_store_location(around, schedule["spec"].get("store"))
+    place = cluster_store_location(context, schedule["spec"].get("store"))
     store = place.store.name if place is not None else None
     times = [parse_time((schedule.get("status") or {}).get("lastSuccess"))]
-    for backup in around.backups:
+    for backup in context.backups:
         made_by = (backup["metadata"].get("labels") or {}).get(SCHEDULE_LABEL)
         into = ((backup.get("status") or {}).get("store") or {}).get("name")
         by_hand = made_by is None and (backup["spec"].get("method") or "logical") == method and into == store

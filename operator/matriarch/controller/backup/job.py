@@ -25,7 +25,7 @@ MIGRATION = "matriarch.dev/migration"
 
 
 def backup_job(
-    env: Env, backup: Object, around: BackupContext, place: StoreLocation, name: str, member: str | None = None
+    env: Env, backup: Object, context: BackupContext, place: StoreLocation, name: str, member: str | None = None
 ) -> JobTemplate:
     """Return the template of the Job that takes the backup named in the status.
 
@@ -35,11 +35,11 @@ def backup_job(
     primary = backup["spec"].get("target") == "primary"
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
     all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
-    write, read = f"{around.name}-rw", f"{around.name}-ro"
+    write, read = f"{context.name}-rw", f"{context.name}-ro"
     prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
     server = job_spec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:
-        host = names.member_host(around.name, around.namespace, member)
+        host = names.member_host(context.name, context.namespace, member)
         server = job_spec.ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
     task = job_spec.BackupTask(
         name=status["backupName"],
@@ -56,11 +56,13 @@ def backup_job(
         sweep=not store.deletes_apart(place),
     )
     max_rate = backup["spec"].get("maxRate")
-    wish = job_template(env, around, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
-    if member is None and around.cluster is not None:
-        volume, compressed = int(quantity(around.cluster.spec.storage.size)), status.get("compression") != "none"
-        wish = replace(wish, memory=max(wish.memory, logical_memory(volume, compressed=compressed), key=quantity))
-    return replace(wish, member=member)
+    template = job_template(env, context, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
+    if member is None and context.cluster is not None:
+        volume, compressed = int(quantity(context.cluster.spec.storage.size)), status.get("compression") != "none"
+        template = replace(
+            template, memory=max(template.memory, logical_memory(volume, compressed=compressed), key=quantity)
+        )
+    return replace(template, member=member)
 
 
 def increments(spec: Object) -> int | None:

@@ -26,12 +26,12 @@ class ObjectivesStatus:
     figures: dict[str, float]
 
 
-def evaluate_objectives(around: BackupContext) -> ObjectivesStatus:
+def evaluate_objectives(context: BackupContext) -> ObjectivesStatus:
     """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
-    asked = around.cluster.spec.objectives if around.cluster is not None else None
+    asked = context.cluster.spec.objectives if context.cluster is not None else None
     rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
     rto = seconds(asked.rto) if asked is not None and asked.rto else None
-    facts = _facts(around, rpo, rto)
+    facts = _facts(context, rpo, rto)
     lost = exposure(facts)
     figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
@@ -60,37 +60,37 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
     return {key: value for key, value in made.items() if value is not None}
 
 
-def _facts(around: BackupContext, rpo: int | None, rto: int | None) -> ObjectiveFacts:
-    lost = _lost(around)
+def _facts(context: BackupContext, rpo: int | None, rto: int | None) -> ObjectiveFacts:
+    lost = _lost(context)
     good = [
         b
-        for b in around.own
+        for b in context.own
         if (b.get("status") or {}).get("phase") == Phase.COMPLETE
         and not is_suspect(b)
         and (b["status"].get("store") or {}).get("name") not in lost
     ]
-    cluster = around.cluster
+    cluster = context.cluster
     conditions = {c.type: c.status for c in cluster.status.conditions} if cluster is not None else {}
     archive = cluster.status.wal_archive if cluster is not None else None
     return ObjectiveFacts(
-        now=around.now,
+        now=context.now,
         rpo=rpo,
         rto=rto,
         covered_until=max((begun for b in good if (begun := _begun(b)) is not None), default=None),
-        archive=any(is_base(around, b) for b in good),
+        archive=any(is_base(context, b) for b in good),
         archive_works=conditions.get("ArchivingWal") == "True" and conditions.get(wal_gaps.TYPE) != "False",
         archive_waits=(archive.oldest_pending_seconds if archive is not None else None) or 0,
-        drills=tuple(m for s in around.schedules if (m := _measured(s)) is not None),
+        drills=tuple(m for s in context.schedules if (m := _measured(s)) is not None),
         lost=min(lost, default=None),
     )
 
 
-def _lost(around: BackupContext) -> set[str]:
+def _lost(context: BackupContext) -> set[str]:
     """Return the names of the stores that have lost data.
 
     None of their backups count, because it is not always known which are missing, and the rest may have been altered.
     """
-    status = (around.cluster_object or {}).get("status") or {}
+    status = (context.cluster_object or {}).get("status") or {}
     return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
 
 

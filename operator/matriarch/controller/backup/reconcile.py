@@ -53,48 +53,50 @@ async def reconcile_backup(key: Key, env: Env) -> float | None:
 @reconciles(OF_CLUSTER)
 async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
     """Reconcile all Backups of the cluster `key.name`, and report their overall health."""
-    around = await gather(key.namespace, key.name, env)
+    context = await gather(key.namespace, key.name, env)
     again: list[float | None] = []
     failed: ApiError | None = None
-    for uid in [backup["metadata"]["uid"] for backup in around.open]:
-        backup = next((b for b in around.open if b["metadata"]["uid"] == uid), None)
+    for uid in [backup["metadata"]["uid"] for backup in context.open]:
+        backup = next((b for b in context.open if b["metadata"]["uid"] == uid), None)
         if backup is not None:
             try:
-                again.append(await _reconcile_one(backup, around, env))
+                again.append(await _reconcile_one(backup, context, env))
             except ApiError as e:  # one failing Backup must not block the others; it is retried later
                 failed = failed or e
-            around = await gather(key.namespace, key.name, env)  # the next Backup must see this one's new status
-    await health.report(env, around)
+            context = await gather(key.namespace, key.name, env)  # the next Backup must see this one's new status
+    await health.report(env, context)
     if failed is not None:
         raise failed
     return min((seconds for seconds in again if seconds is not None), default=None)
 
 
-async def _reconcile_one(backup: Object, around: BackupContext, env: Env) -> float | None:
+async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> float | None:
     """Reconcile one Backup, and return the seconds until it needs another reconcile."""
     backup = await run_once.mark_started(env, backup)
     metadata, status = backup["metadata"], backup.get("status") or {}
-    place = await _place(backup, around, env)
+    place = await _place(backup, context, env)
     begun_already = bool(status.get("backupName"))
     needs: tuple[JobDependency, ...] = ()
     if place is not None and not begun_already:
-        needs = await backup_store.needs(env.kube, around.namespace, place)
-        needs = encryption_key.report_lost_key(needs, place, around.name, around.backups)
+        needs = await backup_store.needs(env.kube, context.namespace, place)
+        needs = encryption_key.report_lost_key(needs, place, context.name, context.backups)
     made = int(status.get("attempt") or 0)
-    name = job_name(around.name, "backup", metadata["uid"], made)
-    looked = ABSENT
+    name = job_name(context.name, "backup", metadata["uid"], made)
+    job_status = ABSENT
     if made:
-        looked = await read_job(env, around.namespace, name, metadata["uid"], around.now)
+        job_status = await read_job(env, context.namespace, name, metadata["uid"], context.now)
     member: str | Verdict | None = None
-    if backup["spec"].get("method") == "physical" and looked.job is None and not around.is_sqlite:
-        member = await source_members.choose_for(backup, around, env)
-    facts = _facts(backup, around, place, needs, await _why_it_waits(looked, place, env, around.namespace), member)
+    if backup["spec"].get("method") == "physical" and job_status.job is None and not context.is_sqlite:
+        member = await source_members.choose_for(backup, context, env)
+    facts = _facts(
+        backup, context, place, needs, await _why_it_waits(job_status, place, env, context.namespace), member
+    )
     plan = plan_backup(facts)
     if plan.make_job and place is not None:  # an earlier reconcile has recorded the backup's name and store
-        plan = await _make(env, backup, around, place, plan, facts, member if isinstance(member, str) else None)
-    await clean_up(env, looked, delete=plan.drop_job)
-    begun = _begin(backup, around, place) if plan.begin and place is not None else {}
-    written = backup_status(backup, plan, now=around.now, job=name, begun=begun, report=looked.report)
+        plan = await _make(env, backup, context, place, plan, facts, member if isinstance(member, str) else None)
+    await clean_up(env, job_status, delete=plan.drop_job)
+    begun = _begin(backup, context, place) if plan.begin and place is not None else {}
+    written = backup_status(backup, plan, now=context.now, job=name, begun=begun, report=job_status.report)
     await _write(env, backup, written, exclusive=plan.begin)
     await _record_events(env, backup, plan)
     if plan.finished:
@@ -105,94 +107,94 @@ async def _reconcile_one(backup: Object, around: BackupContext, env: Env) -> flo
 async def _make(
     env: Env,
     backup: Object,
-    around: BackupContext,
+    context: BackupContext,
     place: StoreLocation,
     plan: BackupPlan,
     facts: BackupFacts,
     member: str | None,
 ) -> BackupPlan:
     """Create the Job and return the plan, or a revised plan if the Job is rejected."""
-    name = job_name(around.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
+    name = job_name(context.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
     try:
-        await create_job(env, backup_job(env, backup, around, place, name, member))
+        await create_job(env, backup_job(env, backup, context, place, name, member))
     except (*REFUSALS, WebhookUnavailable) as e:  # reported, and retried for a while
         plan = refused(facts, str(e))
         await env.recorder.record(backup, plan.verdict.reason, plan.verdict.message, kind="Warning")
     return plan
 
 
-async def _why_it_waits(looked: JobStatus, place: StoreLocation | None, env: Env, namespace: str) -> JobStatus:
+async def _why_it_waits(job_status: JobStatus, place: StoreLocation | None, env: Env, namespace: str) -> JobStatus:
     """Report a missing prerequisite as the reason why the Job waits.
 
     The Pod's status does not name a Secret that was deleted after the backup began.
     """
-    if looked.job is None or not looked.job.waiting or place is None:
-        return looked
+    if job_status.job is None or not job_status.job.waiting or place is None:
+        return job_status
     lacks = await backup_store.missing_prerequisite(env.kube, namespace, place, deleting=False)
-    return replace(looked, job=replace(looked.job, waiting=lacks or looked.job.waiting))
+    return replace(job_status, job=replace(job_status.job, waiting=lacks or job_status.job.waiting))
 
 
 def _facts(
     backup: Object,
-    around: BackupContext,
+    context: BackupContext,
     place: StoreLocation | None,
     needs: tuple[JobDependency, ...],
-    looked: JobStatus,
+    job_status: JobStatus,
     member: str | Verdict | None,
 ) -> BackupFacts:
     metadata, status = backup["metadata"], backup.get("status") or {}
     return BackupFacts(
         name=metadata["name"],
-        cluster_name=around.name,
+        cluster_name=context.name,
         created=creation_time(backup),
-        now=around.now,
+        now=context.now,
         lacks_since=parse_time(status.get("lacksSince")),
         phase=Phase(status["phase"]) if status.get("phase") else None,
         backup_id=status.get("backupName"),
         heard=parse_time((status.get("progress") or {}).get("updatedAt")),
         jobs_made=int(status.get("attempt") or 0),
         job_seen=bool(status.get("job")),
-        cluster=_cluster_facts(backup, around, place, member),
+        cluster=_cluster_facts(backup, context, place, member),
         needs=needs,
-        others=tuple(_other(b) for b in around.open if b["metadata"]["uid"] != metadata["uid"]),
-        job=looked.job,
-        result=looked.result,
+        others=tuple(_other(b) for b in context.open if b["metadata"]["uid"] != metadata["uid"]),
+        job=job_status.job,
+        result=job_status.result,
         physical=backup["spec"].get("method") == "physical",
         again=run_once.detect_recreation(backup),
     )
 
 
 def _cluster_facts(
-    backup: Object, around: BackupContext, place: StoreLocation | None, member: str | Verdict | None
+    backup: Object, context: BackupContext, place: StoreLocation | None, member: str | Verdict | None
 ) -> ClusterFacts | None:
-    if around.cluster is None:
+    if context.cluster is None:
         return None
-    status = around.cluster.status
-    restoring, spec = around.next_restore, backup["spec"]
-    unsupported = unsupported_option(spec.get("method"), spec.get("format")) if around.is_sqlite else None
+    status = context.cluster.status
+    restoring, spec = context.next_restore, backup["spec"]
+    unsupported = unsupported_option(spec.get("method"), spec.get("format")) if context.is_sqlite else None
     return ClusterFacts(
-        uid=around.cluster.metadata.uid,
-        deleting=around.cluster.metadata.deletion_timestamp is not None,
+        uid=context.cluster.metadata.uid,
+        deleting=context.cluster.metadata.deletion_timestamp is not None,
         # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
-        refusal=unsupported if place is not None else _missing_store(backup, around),
+        refusal=unsupported if place is not None else _missing_store(backup, context),
         restoring=restoring["metadata"]["name"] if restoring else None,
         safety_backup=(restoring.get("status") or {}).get("safetyBackup") if restoring else None,
         no_member=member if isinstance(member, Verdict) else None,
     )
 
 
-def _missing_store(backup: Object, around: BackupContext) -> Verdict:
-    stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else []
+def _missing_store(backup: Object, context: BackupContext) -> Verdict:
+    stores = context.cluster.spec.backup.stores if context.cluster and context.cluster.spec.backup else []
     wanted = backup["spec"].get("store")
     if not stores:
         message = (
-            f"DatabaseCluster {around.name} has no backup store: set its spec.backup.stores, then create a new Backup."
+            f"DatabaseCluster {context.name} has no backup store: set its spec.backup.stores, then create a new Backup."
         )
         return Verdict(Readiness.STALLED, "NoStore", message)
     known = ", ".join(store.name for store in stores)
     message = (
-        f"DatabaseCluster {around.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
+        f"DatabaseCluster {context.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
     )
     return Verdict(Readiness.STALLED, "UnknownStore", message)
 
@@ -208,7 +210,7 @@ def _other(backup: Object) -> OtherBackup:
     )
 
 
-async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocation | None:
+async def _place(backup: Object, context: BackupContext, env: Env) -> StoreLocation | None:
     """Return the Backup's store location: the one recorded when it began, otherwise the one in the cluster's spec."""
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
@@ -216,28 +218,28 @@ async def _place(backup: Object, around: BackupContext, env: Env) -> StoreLocati
             store=parsed.status.store,
             folder=parsed.status.folder or "",
             key=parsed.status.key_secret,
-            cluster=around.name,
+            cluster=context.name,
         )
-    place = cluster_store_location(around, parsed.spec.store)
+    place = cluster_store_location(context, parsed.spec.store)
     if place is not None:
-        await prepare(env, around, place)
+        await prepare(env, context, place)
     return place
 
 
-def _begin(backup: Object, around: BackupContext, place: StoreLocation) -> Mapping[str, Any]:
+def _begin(backup: Object, context: BackupContext, place: StoreLocation) -> Mapping[str, Any]:
     """Return the status fields that are chosen once, when the backup begins.
 
     They are written with a resourceVersion precondition, before any Job exists.
     """
-    name = BackupName(around.now, new_id())
+    name = BackupName(context.now, new_id())
     physical = backup["spec"].get("method") == "physical"
     folder = physical or backup["spec"].get("format") == "directory"
-    compressed = around.defaults is None or around.defaults.compression == "gzip"
-    file = name.file(compressed=compressed, encrypted=place.key is not None, sqlite=around.is_sqlite)
+    compressed = context.defaults is None or context.defaults.compression == "gzip"
+    file = name.file(compressed=compressed, encrypted=place.key is not None, sqlite=context.is_sqlite)
     chosen: dict[str, Any] = {
         "id": name.id,
         "backupName": str(name) if folder else file,
-        "startedAt": rfc3339(around.now),
+        "startedAt": rfc3339(context.now),
         # The key is recorded below as `keySecret`, whether it is the store's own or the cluster's.
         "store": place.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),
         "folder": place.folder,

@@ -15,14 +15,14 @@ _NODE = "volume.kubernetes.io/selected-node"
 """The well-known Kubernetes annotation on a claim that names the node for which its volume was provisioned."""
 
 
-async def choose_for(backup: Object, around: BackupContext, env: Env) -> str | Verdict | None:
+async def choose_for(backup: Object, context: BackupContext, env: Env) -> str | Verdict | None:
     """Return the instance that this Backup reads, or the reason why it must wait. Return None without a cluster."""
-    cluster, defaults = around.cluster, around.defaults
+    cluster, defaults = context.cluster, context.defaults
     if cluster is None or defaults is None:
         return None
-    found, store = [], await _store_claim(backup, around, env)
+    found, store = [], await _store_claim(backup, context, env)
     for status in cluster.status.instance_statuses:
-        claim = await env.kube.get("PersistentVolumeClaim", around.namespace, status.name)
+        claim = await env.kube.get("PersistentVolumeClaim", context.namespace, status.name)
         found.append(candidate(status, claim, delayed=status.name in defaults.delays, store=store))
     leadership = cluster.status.leadership
     attempt = max(1, int((backup.get("status") or {}).get("attempt") or 1))
@@ -30,13 +30,13 @@ async def choose_for(backup: Object, around: BackupContext, env: Env) -> str | V
     chosen = choose(found, number=number, primary=backup["spec"].get("target") == "primary", attempt=attempt)
     if isinstance(chosen, Verdict):
         return chosen
-    return await auto_archive.wait_for_archive(backup, cluster, defaults, around.open, env) or chosen
+    return await auto_archive.wait_for_archive(backup, cluster, defaults, context.open, env) or chosen
 
 
-async def _store_claim(backup: Object, around: BackupContext, env: Env) -> Object | None:
-    place = cluster_store_location(around, backup["spec"].get("store"))
+async def _store_claim(backup: Object, context: BackupContext, env: Env) -> Object | None:
+    place = cluster_store_location(context, backup["spec"].get("store"))
     name = backup_store.claim(place) if place is not None else None
-    return await env.kube.get("PersistentVolumeClaim", around.namespace, name) if name is not None else None
+    return await env.kube.get("PersistentVolumeClaim", context.namespace, name) if name is not None else None
 
 
 def node_of(claim: Object | None) -> str | None:

@@ -130,7 +130,7 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
 
 
 def _physical(found: result.PhysicalResult) -> dict[str, Any]:
-    said: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "startLsn": found.start_lsn,
         "files": found.files,
         "pages": found.pages,
@@ -139,12 +139,12 @@ def _physical(found: result.PhysicalResult) -> dict[str, Any]:
         "type": found.type,
     }
     if found.parent is not None:
-        said |= {"parent": found.parent, "increments": found.increments}
+        fields |= {"parent": found.parent, "increments": found.increments}
     if found.full_because is not None:
-        said["fullBecause"] = found.full_because
+        fields["fullBecause"] = found.full_because
     if found.whole_size is not None:
-        said["wholeBytes"] = found.whole_size
-    return said
+        fields["wholeBytes"] = found.whole_size
+    return fields
 
 
 def _seconds(text: str) -> str:

@@ -25,20 +25,20 @@ class Keys:
     conditions: tuple[Condition, ...]
 
 
-async def read_store_keys(env: Env, around: BackupContext) -> Keys:
+async def read_store_keys(env: Env, context: BackupContext) -> Keys:
     """Return the key ids of the cluster's stores and the related conditions.
 
     The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
     backup.
     """
-    stores = around.cluster.spec.backup.stores if around.cluster and around.cluster.spec.backup else ()
-    places = [place for store in stores if (place := cluster_store_location(around, store.name)) is not None]
+    stores = context.cluster.spec.backup.stores if context.cluster and context.cluster.spec.backup else ()
+    places = [place for store in stores if (place := cluster_store_location(context, store.name)) is not None]
     secrets: dict[str, Object | None] = {}
     for place in places:
         if place.key is not None and place.key.name not in secrets:
-            await encryption_key.ensure(env.kube, around.namespace, around.name, place, around.backups)
-            secrets[place.key.name] = await env.kube.get("Secret", around.namespace, place.key.name)
-    ids, made = {}, encryption_key.generated_secret_name(around.name)
+            await encryption_key.ensure(env.kube, context.namespace, context.name, place, context.backups)
+            secrets[place.key.name] = await env.kube.get("Secret", context.namespace, place.key.name)
+    ids, made = {}, encryption_key.generated_secret_name(context.name)
     for place in places:
         if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
             ids[place.store.name] = found
@@ -56,14 +56,14 @@ def _store_key(place: StoreLocation, secrets: Mapping[str, Object | None]) -> St
 
 
 async def missing_key_condition(
-    env: Env, around: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]
+    env: Env, context: BackupContext, keys: Keys, stores: Iterable[Mapping[str, Any]]
 ) -> Condition | None:
     """Return the condition that reports whether backups need a missing key.
 
     `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
     """
-    needed = encryption_key.needs(around.backups)
-    gone = encryption.check_key_secrets(needed, await encryption_key.present(env.kube, around.namespace, needed))
+    needed = encryption_key.needs(context.backups)
+    gone = encryption.check_key_secrets(needed, await encryption_key.present(env.kube, context.namespace, needed))
     others = Counter[str]()
     for store in stores:
         others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
@@ -72,9 +72,9 @@ async def missing_key_condition(
     current = {
         name: place.key.name
         for name in keys.ids
-        if (place := cluster_store_location(around, name)) is not None and place.key is not None
+        if (place := cluster_store_location(context, name)) is not None and place.key is not None
     }
-    there = await encryption_key.ids(env.kube, around.namespace, around.backups, current)
+    there = await encryption_key.ids(env.kube, context.namespace, context.backups, current)
     return encryption.check_key_ids(others, there | set(keys.ids.values()))
 
 

@@ -43,49 +43,51 @@ class MaintenanceState:
     conditions: tuple[Condition, ...] = ()
 
 
-async def maintain_stores(env: Env, around: BackupContext) -> MaintenanceState:
+async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
     """Read the maintenance Job of each store, and start the Jobs that are due."""
-    cluster = around.cluster
+    cluster = context.cluster
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
         return MaintenanceState()
     known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
     found = []
     for store in cluster.spec.backup.stores:
-        place = cluster_store_location(around, store.name)
+        place = cluster_store_location(context, store.name)
         if place is None or not place.folder:
             continue
         remembered = known.get(store.name)
         entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
-        entry = await _maintain_store(env, around, store, place, entry)
+        entry = await _maintain_store(env, context, store, place, entry)
         if entry.get("run"):
             found.append(entry)
-    return MaintenanceState(tuple(found), tuple(store_status.conditions(around, found)))
+    return MaintenanceState(tuple(found), tuple(store_status.conditions(context, found)))
 
 
 async def _maintain_store(
-    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
+    env: Env, context: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
     where = backup_store.address(place)
     if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
-        entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(around.now)}
+        entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
     entry |= {"name": store.name, "place": where}
     if entry.get("startedAt") and not entry.get("finishedAt"):
-        looked = await read_job(
-            env, around.namespace, _name(around, store.name, entry["run"]), _uid(around), around.now
+        job_status = await read_job(
+            env, context.namespace, _name(context, store.name, entry["run"]), _uid(context), context.now
         )
-        await clean_up(env, looked)
-        entry = store_status.with_job_result(entry, looked, around.now)
+        await clean_up(env, job_status)
+        entry = store_status.with_job_result(entry, job_status, context.now)
         if not entry.get("finishedAt") and (
-            lacks := await backup_store.missing_prerequisite(env.kube, around.namespace, place)
+            lacks := await backup_store.missing_prerequisite(env.kube, context.namespace, place)
         ):
             entry["error"] = lacks[:1024]
-    here = [b for b in _complete(around) if _where(b) == where]
-    if due(_facts(around, store, entry, here)):
-        entry = await _start(env, around, store, place, entry, here)
+    here = [b for b in _complete(context) if _where(b) == where]
+    if due(_facts(context, store, entry, here)):
+        entry = await _start(env, context, store, place, entry, here)
     return entry
 
 
-def _facts(around: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]) -> MaintenanceFacts:
+def _facts(
+    context: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]
+) -> MaintenanceFacts:
     started, wal = parse_time(entry.get("startedAt")), entry.get("wal") or {}
     last = None
     if started is not None:
@@ -97,40 +99,40 @@ def _facts(around: BackupContext, store: BackupStore, entry: Mapping[str, Any], 
             gap=any(not gap.get("until") for gap in wal.get("gaps") or ()),
         )
     return MaintenanceFacts(
-        now=around.now,
-        filled=bool(here) or (_archives_to(around, store) and _newest_stored(around) is not None),
+        now=context.now,
+        filled=bool(here) or (_archives_to(context, store) and _newest_stored(context) is not None),
         newest_backup=newest(parse_time(b.status.finished_at) for b in here),
-        busy=_busy(around),
-        asked=_accepts(around, entry),
+        busy=_busy(context),
+        asked=_accepts(context, entry),
         last=last,
     )
 
 
-def _busy(around: BackupContext) -> bool:
-    begun = any((b.get("status") or {}).get("backupName") for b in around.open)
-    passes = [(s.get("status") or {}).get("retention") or {} for s in around.schedules]
-    return begun or around.restoring is not None or any(p.get("after") and not p.get("finishedAt") for p in passes)
+def _busy(context: BackupContext) -> bool:
+    begun = any((b.get("status") or {}).get("backupName") for b in context.open)
+    passes = [(s.get("status") or {}).get("retention") or {} for s in context.schedules]
+    return begun or context.restoring is not None or any(p.get("after") and not p.get("finishedAt") for p in passes)
 
 
-def _archives_to(around: BackupContext, store: BackupStore) -> bool:
-    wanted = around.defaults.wal_archive if around.defaults is not None else None
+def _archives_to(context: BackupContext, store: BackupStore) -> bool:
+    wanted = context.defaults.wal_archive if context.defaults is not None else None
     return wanted is not None and wanted.name == store.name
 
 
-def _newest_stored(around: BackupContext) -> str | None:
-    archive = around.cluster.status.wal_archive if around.cluster is not None else None
+def _newest_stored(context: BackupContext) -> str | None:
+    archive = context.cluster.status.wal_archive if context.cluster is not None else None
     return archive.last_segment if archive is not None else None
 
 
-def _accepts(around: BackupContext, entry: Mapping[str, Any]) -> bool:
+def _accepts(context: BackupContext, entry: Mapping[str, Any]) -> bool:
     """Return whether a user has acknowledged this particular loss with an annotation that is not yet processed."""
-    annotations = around.cluster.metadata.annotations if around.cluster is not None else {}
+    annotations = context.cluster.metadata.annotations if context.cluster is not None else {}
     since = entry.get("lostSince")
     return bool(since) and annotations.get(ACCEPT) == f"{entry['name']}@{since}" and entry.get("accepted") != since
 
 
-def _complete(around: BackupContext) -> list[Backup]:
-    parsed = (Backup.model_validate(b) for b in around.backups)
+def _complete(context: BackupContext) -> list[Backup]:
+    parsed = (Backup.model_validate(b) for b in context.backups)
     return [b for b in parsed if b.status.phase == Phase.COMPLETE and b.status.store is not None and b.status.folder]
 
 
@@ -143,61 +145,66 @@ def _where(backup: Backup) -> str:
 
 
 async def _start(
-    env: Env, around: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
+    env: Env,
+    context: BackupContext,
+    store: BackupStore,
+    place: StoreLocation,
+    entry: dict[str, Any],
+    here: list[Backup],
 ) -> dict[str, Any]:
     """Create a maintenance Job, and return the store's updated status entry.
 
     The Job is created before the status names it. After a crash in between, it is created again under the same name.
     """
-    if _accepts(around, entry):
+    if _accepts(context, entry):
         forgotten = ("sequence", "newestBackup", "manifestSha256", "newestSegment")
         accepted = {"accepted": entry["lostSince"], "acceptedSequence": entry.get("sequence") or 0}
         entry = {k: v for k, v in entry.items() if k not in forgotten} | accepted
     run = int(entry.get("run") or 0) + 1
-    wanted = around.defaults.wal_archive if around.defaults is not None else None
-    archives = _archives_to(around, store) and wanted is not None
+    wanted = context.defaults.wal_archive if context.defaults is not None else None
+    archives = _archives_to(context, store) and wanted is not None
     task = job_spec.MaintenanceTask(
         # On the first check of a location, the last archived segment may be in the previous location.
-        expected=expected(entry, here, _newest_stored(around) if archives and entry.get("lookedAt") else None),
+        expected=expected(entry, here, _newest_stored(context) if archives and entry.get("lookedAt") else None),
         wal=archives,
         window_days=wanted.window_days if archives and wanted else 0,
         delete=archives and wanted is not None and wanted.expires,
         sweep=backup_store.deletes_apart(place),
-        elsewhere=_elsewhere(around, place) if archives else (),
+        elsewhere=_elsewhere(context, place) if archives else (),
     )
-    entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(around.now)}
-    assert around.cluster_object is not None
-    keyed = backup_store.with_archive(place, around.cluster) if archives else place
+    entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(context.now)}
+    assert context.cluster_object is not None
+    keyed = backup_store.with_archive(place, context.cluster) if archives else place
     try:
-        name = _name(around, store.name, run)
-        await create_job(env, job_template(env, around, keyed, task, name=name, owner=around.cluster_object))
+        name = _name(context, store.name, run)
+        await create_job(env, job_template(env, context, keyed, task, name=name, owner=context.cluster_object))
     except REFUSALS as e:
-        return store_status.failed(entry, f"Cannot create the Job: {e}", around.now)
+        return store_status.failed(entry, f"Cannot create the Job: {e}", context.now)
     return entry
 
 
-def recorded_contents(around: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
+def recorded_contents(context: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
     """Return the store's expected contents, for another kind of Job that deletes from it."""
-    entry, where = _entry(around, place), backup_store.address(place)
-    here = [b for b in _complete(around) if _where(b) == where]
+    entry, where = _entry(context, place), backup_store.address(place)
+    here = [b for b in _complete(context) if _where(b) == where]
     return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
 
 
-def _entry(around: BackupContext, place: StoreLocation) -> StoreStatus | None:
+def _entry(context: BackupContext, place: StoreLocation) -> StoreStatus | None:
     """Return the entry for this location in `status.backup.stores`."""
-    stores = around.cluster.status.backup.stores if around.cluster and around.cluster.status.backup else None
+    stores = context.cluster.status.backup.stores if context.cluster and context.cluster.status.backup else None
     return next((e for e in stores or () if e.place == backup_store.address(place)), None)
 
 
-def window_of(around: BackupContext, place: StoreLocation) -> int | None:
+def window_of(context: BackupContext, place: StoreLocation) -> int | None:
     """Return the recovery window in days if this location holds, or once held, the cluster's WAL archive.
 
     When the archive moves, the data needed for recovery targets within the window stays in the old location.
     """
-    wanted = around.defaults.wal_archive if around.defaults is not None else None
-    entry = _entry(around, place)
+    wanted = context.defaults.wal_archive if context.defaults is not None else None
+    entry = _entry(context, place)
     had = entry is not None and entry.wal is not None
-    return wanted.window_days if wanted is not None and (had or beside_archive(around, place)) else None
+    return wanted.window_days if wanted is not None and (had or beside_archive(context, place)) else None
 
 
 def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
@@ -225,25 +232,25 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     )
 
 
-def _elsewhere(around: BackupContext, place: StoreLocation) -> tuple[str, ...]:
+def _elsewhere(context: BackupContext, place: StoreLocation) -> tuple[str, ...]:
     """Return the start LSNs of physical backups in other stores, whose restores may need WAL from this archive.
 
     Backups from before an in-place restore are excluded. They use the archive of their own database system.
     """
-    where, system = backup_store.address(place), identity(around).system_identifier
+    where, system = backup_store.address(place), identity(context).system_identifier
     starts = (
         b.status.physical.start_lsn
-        for b in _complete(around)
+        for b in _complete(context)
         if b.status.physical and b.status.system_identifier in (None, system) and _where(b) != where
     )
     return tuple(sorted({start or "" for start in starts}))
 
 
-def _name(around: BackupContext, store: str, run: int) -> str:
+def _name(context: BackupContext, store: str, run: int) -> str:
     """Return a Job name that is unique to this store and run."""
-    digest = hashlib.sha256(f"{_uid(around)}/{store}".encode()).hexdigest()
-    return job_name(around.name, "tend", digest, run)
+    digest = hashlib.sha256(f"{_uid(context)}/{store}".encode()).hexdigest()
+    return job_name(context.name, "tend", digest, run)
 
 
-def _uid(around: BackupContext) -> str:
-    return around.cluster.metadata.uid if around.cluster is not None else ""
+def _uid(context: BackupContext) -> str:
+    return context.cluster.metadata.uid if context.cluster is not None else ""

@@ -21,17 +21,17 @@ ACCEPT = "matriarch.dev/accept-store"
 """The cluster annotation with which a user acknowledges a store's data loss. Its value is `<store>@<lostSince>`."""
 
 
-def with_job_result(entry: dict[str, Any], looked: JobStatus, now: datetime) -> dict[str, Any]:
+def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime) -> dict[str, Any]:
     """Return the store's status entry, updated with the state of its maintenance Job."""
-    found = looked.job
+    found = job_status.job
     if found is None:
         return failed(entry, "The Job was deleted before its result was read.", now)
-    report = looked.report
+    report = job_status.report
     if found.state is JobState.ACTIVE:
         return entry | {"error": found.waiting[:1024]} if found.waiting else entry
     if report is None or not report.ok or report.tend is None:
-        said = report.message if report is not None else f"Job {found.name} ended without a result ({found.reason})."
-        return failed(entry, said, now)
+        message = report.message if report is not None else f"Job {found.name} ended without a result ({found.reason})."
+        return failed(entry, message, now)
     return _succeeded(entry, report.tend, now)
 
 
@@ -99,17 +99,17 @@ def _gap(found: result.GapResult) -> dict[str, Any]:
     return {"since": since, "lacking": found.lacking[:256]} | ({"until": until} if until else {})
 
 
-def conditions(around: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
+def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
     found = []
     if stores:
-        found.append(_intact(around.name, stores))
-    wanted = around.defaults.wal_archive if around.defaults is not None else None
+        found.append(_intact(context.name, stores))
+    wanted = context.defaults.wal_archive if context.defaults is not None else None
     if wanted is not None:
         entry = next((e for e in stores if e["name"] == wanted.name), {})
         wal = entry.get("wal") or {}
         status, reason, message = expiry_verdict(
             Expiry(
-                now=around.now,
+                now=context.now,
                 automatic=wanted.expires,
                 ran=bool(wal),
                 frozen=wal.get("frozen"),

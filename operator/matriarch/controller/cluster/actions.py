@@ -82,11 +82,11 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             await env.kube.delete(kind, namespace, name, uid=uid)
         case Certify(certificates):
             await cluster_certificates.apply_certificate_plan(certificates, view, env)
-        case MakePassword(secret, told):
+        case MakePassword(secret, event):
             password = passwords.saved_password(view, secret) or new_password()
             await _apply(credentials(view, secret, password), Ref("Secret", secret), view, env)
-            if told is not None:
-                return await execute_action(told, view, env, memory)
+            if event is not None:
+                return await execute_action(event, view, env, memory)
         case KeepPasswords():
             await passwords.save_passwords(view, env)
         case CreateLease(bootstrap, follow, restore):
@@ -313,11 +313,11 @@ async def _own(instance: str, view: ClusterView, env: Env) -> None:
 
 
 async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
-    door, ip = view.door, _address(view, instance)
-    if door is None or not ip:
+    agent_credentials, ip = view.door, _address(view, instance)
+    if agent_credentials is None or not ip:
         raise Unavailable(f"{instance} has no address")
     try:
-        await env.agents.restart(door, instance, ip, in_place=in_place)
+        await env.agents.restart(agent_credentials, instance, ip, in_place=in_place)
     except Refused as e:
         message = f"{instance} did not restart: {e}"
         await env.recorder.record(view.resource, "RestartRefused", message, kind="Warning")
@@ -326,12 +326,12 @@ async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool
 
 
 async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    door, ip = view.door, _address(view, action.holder)
+    agent_credentials, ip = view.door, _address(view, action.holder)
     problem: Exception
     try:
-        if door is None or not ip:
+        if agent_credentials is None or not ip:
             raise Unavailable(f"{action.holder} has no address")
-        await env.agents.switchover(door, action.holder, ip, action.to)
+        await env.agents.switchover(agent_credentials, action.holder, ip, action.to)
     except AgentTimeout:  # the switchover may have started; later reconciles see it in the Lease
         return memory
     except (Refused, Unavailable) as e:
@@ -352,11 +352,11 @@ def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> Saved
 
 
 async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    door, ip = view.door, _address(view, action.to)
+    agent_credentials, ip = view.door, _address(view, action.to)
     try:
-        if door is None or not ip:
+        if agent_credentials is None or not ip:
             raise Unavailable(f"{action.to} has no address")
-        await env.agents.take_over(door, action.to, ip, action.epoch)
+        await env.agents.take_over(agent_credentials, action.to, ip, action.epoch)
     except AgentTimeout:  # the takeover may have happened; later reconciles see it in the Lease
         return memory
     except (Refused, Unavailable) as e:

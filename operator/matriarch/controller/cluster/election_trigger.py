@@ -45,14 +45,14 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
     others = {n: p for n, p in pods.items() if n != lease.holder.instance and p.running and p.ip and not p.terminating}
     if why is None or not others:
         return None
-    door = agent_credentials(
+    credentials = agent_credentials(
         key.namespace, key.name, await env.kube.get("Secret", key.namespace, names.authority(key.name))
     )
-    if door is None:
+    if credentials is None:
         return None
     reason = f"{lease.holder.instance}: {why}"
     log.info("%s/%s: asking %s for an election: %s", key.namespace, key.name, ", ".join(sorted(others)), reason)
-    calls = (env.agents.elect(door, name, p.ip, reason) for name, p in others.items())
+    calls = (env.agents.elect(credentials, name, p.ip, reason) for name, p in others.items())
     for problem in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(problem, MatriarchError):
             log.info("%s", problem)

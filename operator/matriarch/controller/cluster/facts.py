@@ -116,8 +116,8 @@ def _waits_after_a_kill(container: Object) -> bool:
     last = (container.get("lastState") or {}).get("terminated") or {}
     if last.get("exitCode") != 128 + signal.SIGKILL or last.get("reason") == "OOMKilled":
         return False
-    told = re.search(r"back-off (?:(\d+)m)?(?:(\d+)s)?", waiting.get("message") or "")
-    seconds = int(told[1] or 0) * 60 + int(told[2] or 0) if told is not None else 0
+    backoff = re.search(r"back-off (?:(\d+)m)?(?:(\d+)s)?", waiting.get("message") or "")
+    seconds = int(backoff[1] or 0) * 60 + int(backoff[2] or 0) if backoff is not None else 0
     return waiting.get("reason") == "CrashLoopBackOff" and seconds >= LONG_BACK_OFF
 
 
@@ -166,9 +166,9 @@ def pooler(obj: Object) -> Pooler:
 
 def agent(answer: Object) -> Agent:
     """Parse an agent's InstanceStatus (docs/architecture.md). Fields that an older agent omits get neutral defaults."""
-    told = answer.get("switchover") or {}
+    switchover = answer.get("switchover") or {}
     pending = answer.get("pending_restart") or {}
-    ill, disk = answer.get("illness") or {}, answer.get("disk") or {}
+    fault, disk = answer.get("illness") or {}, answer.get("disk") or {}
     return Agent(
         role=_ROLES.get(answer.get("role", ""), "none"),
         state=str(answer.get("state") or "unknown"),
@@ -191,12 +191,14 @@ def agent(answer: Object) -> Agent:
             Stream(str(s["instance"]), str(s.get("incarnation")), str(s.get("state")), s.get("lag_bytes"))
             for s in answer.get("streams") or ()
         ),
-        switchover=(str(told["to"]), str(told.get("state")), str(told.get("message") or ""))
-        if told.get("to")
+        switchover=(str(switchover["to"]), str(switchover.get("state")), str(switchover.get("message") or ""))
+        if switchover.get("to")
         else None,
         site=_site(answer.get("site")),
         warnings=tuple(map(str, answer.get("warnings") or ())),
-        illness=ReplicaFault(*(str(ill.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if ill else None,
+        illness=ReplicaFault(*(str(fault.get(k) or "") for k in ("ailment", "why", "remedy", "note")))
+        if fault
+        else None,
         volume=str(disk.get("state") or "ok"),
         writes_stopped=bool(disk.get("writes_stopped")),
         read_only=bool(disk.get("read_only")),
@@ -213,31 +215,31 @@ def agent(answer: Object) -> Agent:
     )
 
 
-def _archive(told: Object | None) -> Archive | None:
-    if not told:
+def _archive(report: Object | None) -> Archive | None:
+    if not report:
         return None
     return Archive(
-        pending=int(told.get("pending") or 0),
-        oldest_pending=float(told.get("oldest_pending") or 0.0),
-        last_segment=str(told.get("last_name") or ""),
-        last_lsn=str(told.get("last_lsn") or ""),
-        last_stored=told.get("last_at"),
-        error=str(told.get("error") or "")[:1024],
-        reason=str(told.get("reason") or ""),
-        store=str(told.get("store") or ""),
+        pending=int(report.get("pending") or 0),
+        oldest_pending=float(report.get("oldest_pending") or 0.0),
+        last_segment=str(report.get("last_name") or ""),
+        last_lsn=str(report.get("last_lsn") or ""),
+        last_stored=report.get("last_at"),
+        error=str(report.get("error") or "")[:1024],
+        reason=str(report.get("reason") or ""),
+        store=str(report.get("store") or ""),
     )
 
 
-def _site(told: Object | None) -> Site | None:
-    if not told:
+def _site(report: Object | None) -> Site | None:
+    if not report:
         return None
     return Site(
-        streaming=bool(told.get("streaming")),
-        replays=bool(told.get("replays")),
-        last_commit=parse_timestamp(told.get("last_commit")),
-        problem=str(told.get("problem") or ""),
-        promotion=_PROMOTIONS.get(str(told.get("promotion") or "")),
-        message=str(told.get("message") or ""),
+        streaming=bool(report.get("streaming")),
+        replays=bool(report.get("replays")),
+        last_commit=parse_timestamp(report.get("last_commit")),
+        problem=str(report.get("problem") or ""),
+        promotion=_PROMOTIONS.get(str(report.get("promotion") or "")),
+        message=str(report.get("message") or ""),
     )
 
 
@@ -252,8 +254,8 @@ def parse_saved_state(status: Object) -> SavedState:
     """Return the state that the previous reconcile saved in the status."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
     rollout = status.get("rollout") or {}
-    said = {c.get("type"): c for c in status.get("conditions") or ()}
-    ready, available = said.get("Ready") or {}, said.get("Available") or {}
+    conditions = {c.get("type"): c for c in status.get("conditions") or ()}
+    ready, available = conditions.get("Ready") or {}, conditions.get("Available") or {}
     started = parse_timestamp(last.get("startedAt"))
     switchover = None
     if last.get("to") and started is not None:

@@ -224,8 +224,8 @@ def _store_lease(lease: Object | None, view: ClusterView) -> str:
 
 async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """Query the agents of all running Pods, and return their responses by instance name."""
-    door = view.door
-    if door is None:
+    credentials = view.door
+    if credentials is None:
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000
     targets = {
@@ -236,7 +236,7 @@ async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, A
 
     async def one(instance: str, ip: str) -> Mapping[str, Any] | None:
         try:
-            return await env.agents.status(door, instance, ip, limit=limit)
+            return await env.agents.status(credentials, instance, ip, limit=limit)
         except MatriarchError:
             return None  # the missing response is itself a fact for the plan
 

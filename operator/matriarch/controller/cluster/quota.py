@@ -19,11 +19,11 @@ def fits_instead(refusal: str, pod: Object) -> bool:
     """Return whether the rejected Pod would fit the quota in place of `pod`. False for any other kind of error."""
     if "exceeded quota" not in refusal:
         return False
-    said = _QUOTA_ERROR.search(refusal)
-    if said is None:  # unknown message format: there is no evidence that the Pod would not fit
+    match = _QUOTA_ERROR.search(refusal)
+    if match is None:  # unknown message format: there is no evidence that the Pod would not fit
         return True
     try:
-        requested, used, limited = (_amounts(part) for part in said.groups())
+        requested, used, limited = (_amounts(part) for part in match.groups())
         return all(used[name] - _share(name, pod) + more <= limited[name] for name, more in requested.items())
     except (KeyError, ValueError):
         return True

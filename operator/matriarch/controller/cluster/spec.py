@@ -29,8 +29,8 @@ def parse(resource: Object) -> DatabaseCluster:
     try:
         return DatabaseCluster.model_validate(resource)
     except ValidationError as e:
-        said = "; ".join(f"{'.'.join(map(str, d['loc']))}: {d['msg']}" for d in e.errors()[:5])
-        raise Unreadable(f"the resource is invalid ({said}); correct it") from e
+        problems = "; ".join(f"{'.'.join(map(str, d['loc']))}: {d['msg']}" for d in e.errors()[:5])
+        raise Unreadable(f"the resource is invalid ({problems}); correct it") from e
 
 
 class Unreadable(MatriarchError):  # noqa: N818 - named after the outcome
@@ -69,7 +69,9 @@ def desired_cluster(b: Blueprint) -> DesiredCluster:
         health_interval=d.health_interval_milliseconds / 1000,
         advice=tuple(filter(None, _advice(b))),
         cpu_limit=str(((spec.resources.limits if spec.resources else None) or {}).get("cpu", "")),
-        poolers=tuple(names.pooler_service(b.name, door) for door in d.pooler.doors) if d.pooler is not None else (),
+        poolers=tuple(names.pooler_service(b.name, suffix) for suffix in d.pooler.doors)
+        if d.pooler is not None
+        else (),
         replica=d.replica is not None and d.replica.enabled,
         source=d.replica.source if d.replica is not None else "",
         archives=d.wal_archive is not None and not d.wal_archive.waits,

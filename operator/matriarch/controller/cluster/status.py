@@ -153,13 +153,13 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
         return None
     holder = facts.get(facts.holder) if facts.holder is not None else None
     site = holder.agent.site if holder is not None and holder.agent is not None else None
-    said = (site.message or site.problem)[:1024] if site is not None else ""
+    message = (site.message or site.problem)[:1024] if site is not None else ""
     found = {
         "source": facts.wish.source if facts.follows else None,
         "designatedPrimary": facts.holder if facts.follows else None,
         "streaming": site is not None and site.streaming if facts.follows else None,
         "lastTransactionAt": cluster_facts.timestamp(site.last_commit) if site is not None and facts.follows else None,
-        "message": said or None,
+        "message": message or None,
         "forcedAt": (lease.site.forced if lease.site is not None else "") or None,
     }
     return without_none(found) or None
@@ -167,33 +167,33 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
 
 def _wal_archive(facts: ClusterSnapshot) -> Object | None:
     holder = facts.get(facts.holder) if facts.holder is not None and facts.wish.archives else None
-    told = holder.agent.archive if holder is not None and holder.agent is not None else None
-    if told is None:
+    archive = holder.agent.archive if holder is not None and holder.agent is not None else None
+    if archive is None:
         return None
-    stored = datetime.fromtimestamp(told.last_stored, UTC) if told.last_stored is not None else None
+    stored = datetime.fromtimestamp(archive.last_stored, UTC) if archive.last_stored is not None else None
     return without_none(
         {
-            "store": told.store or None,
-            "lastSegment": told.last_segment or None,
-            "lastLsn": told.last_lsn or None,
+            "store": archive.store or None,
+            "lastSegment": archive.last_segment or None,
+            "lastLsn": archive.last_lsn or None,
             "lastStoredAt": cluster_facts.timestamp(stored),
-            "pending": told.pending,
-            "oldestPendingSeconds": int(told.oldest_pending),
-            "message": told.error[:1024] or None,
+            "pending": archive.pending,
+            "oldestPendingSeconds": int(archive.oldest_pending),
+            "message": archive.error[:1024] or None,
         }
     )
 
 
 def _endpoints(view: ClusterView) -> Object:
     b = view.blueprint
-    doors = b.defaults.pooler.doors if b.defaults.pooler is not None else ()
+    suffixes = b.defaults.pooler.doors if b.defaults.pooler is not None else ()
     return without_none(
         {
             "write": names.write_host(b.name, b.namespace),
             "read": f"{b.name}-ro.{b.namespace}.svc",
             "any": f"{b.name}-r.{b.namespace}.svc",
-            "pooledWrite": names.pooler_host(b.name, b.namespace, "rw") if "rw" in doors else None,
-            "pooledRead": names.pooler_host(b.name, b.namespace, "ro") if "ro" in doors else None,
+            "pooledWrite": names.pooler_host(b.name, b.namespace, "rw") if "rw" in suffixes else None,
+            "pooledRead": names.pooler_host(b.name, b.namespace, "ro") if "ro" in suffixes else None,
             "secret": names.app_secret(b.name),
         }
     )

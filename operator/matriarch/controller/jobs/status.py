@@ -164,8 +164,8 @@ def _waiting(pod: Object, now: datetime) -> str:
         waits = (container.get("state") or {}).get("waiting") or {}
         reason = waits.get("reason")
         if reason and reason not in _EVERY_START:
-            said = f": {waits['message']}" if waits.get("message") else ""
-            return f"Pod {name} cannot start ({reason}{said[:300]})."
+            detail = f": {waits['message']}" if waits.get("message") else ""
+            return f"Pod {name} cannot start ({reason}{detail[:300]})."
         if reason and _pending(pod, now) > _STARTS_WITHIN:  # the kubelet reports the cause only in Events
             return f"Pod {name} cannot start ({reason}); run `kubectl describe pod {name}` for the cause."
     for condition in status.get("conditions") or ():

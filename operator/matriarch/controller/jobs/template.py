@@ -24,7 +24,7 @@ from matriarch.resources.store_secrets import key_files
 
 def job_template(
     env: Env,
-    around: BackupContext,
+    context: BackupContext,
     place: StoreLocation | None,
     payload: object,
     *,
@@ -42,12 +42,12 @@ def job_template(
     quantity of bytes per second. `version` (PostgreSQL's major version) and `account` apply while the cluster does
     not exist yet. Raises Refused if the operator has no image for the version.
     """
-    kind, cluster = kind_of(payload, sqlite=around.is_sqlite), around.cluster
+    kind, cluster = kind_of(payload, sqlite=context.is_sqlite), context.cluster
     assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
     member: dict[str, Any] = {kind.task: payload}
     spec = job_spec.JobSpec(
         task=kind.task,
-        cluster=source or identity(around),
+        cluster=source or identity(context),
         store=store.spec(place) if place else None,
         keys=store.key_names(place) if place else (),
         max_rate=int(quantity(max_rate)) if max_rate is not None else None,
@@ -56,18 +56,18 @@ def job_template(
         report=_report_target(owner) if kind.reports_progress else None,
         **member,
     )
-    tls, password = _credentials(kind, around)
+    tls, password = _credentials(kind, context)
     scheduling = cluster.spec.scheduling if cluster else None
     return JobTemplate(
         name=name,
-        namespace=around.namespace,
-        cluster=around.name,
+        namespace=context.namespace,
+        cluster=context.name,
         owner=owner,
         image=image(env, cluster, version),
         task=spec.to_json(),
         command=kind.command,
         purpose=kind.label,
-        account=names.backup_account(around.name) if cluster is not None else account,
+        account=names.backup_account(context.name) if cluster is not None else account,
         pull_secrets=tuple(s.name for s in (cluster.spec.image_pull_secrets if cluster else None) or ()),
         tls=tls,
         password=password,
@@ -96,12 +96,12 @@ def _report_target(owner: Object) -> job_spec.ProgressTarget:
     )
 
 
-def _credentials(kind: JobKind, around: BackupContext) -> tuple[str | None, str | None]:
+def _credentials(kind: JobKind, context: BackupContext) -> tuple[str | None, str | None]:
     """Return the Secrets that hold the client certificate and the password."""
     if kind.certificate == "superuser":
-        needs_password = around.defaults is not None and around.defaults.superuser_access
-        return credentials.secret_name(around.name), names.superuser_secret(around.name) if needs_password else None
-    return names.backup_tls(around.name) if kind.certificate == "backup" else None, None
+        needs_password = context.defaults is not None and context.defaults.superuser_access
+        return credentials.secret_name(context.name), names.superuser_secret(context.name) if needs_password else None
+    return names.backup_tls(context.name) if kind.certificate == "backup" else None, None
 
 
 def memory_limit(needed: str, settings: BackupSettings | None) -> str:
@@ -110,12 +110,12 @@ def memory_limit(needed: str, settings: BackupSettings | None) -> str:
     return max(needed, asked or needed, key=quantity)
 
 
-def identity(around: BackupContext) -> repository_spec.ClusterIdentity:
+def identity(context: BackupContext) -> repository_spec.ClusterIdentity:
     """Return the identity of the cluster that the backups belong to."""
-    cluster = around.cluster
+    cluster = context.cluster
     return repository_spec.ClusterIdentity(
-        namespace=around.namespace,
-        name=around.name,
+        namespace=context.namespace,
+        name=context.name,
         uid=cluster.metadata.uid if cluster else "",
         system_identifier=cluster.status.system_identifier if cluster else None,
     )

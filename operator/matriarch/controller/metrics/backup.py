@@ -65,9 +65,9 @@ def _stores(stores: Iterable[Mapping[str, Any]], now: datetime | None) -> dict[s
         "matriarch_backup_store_look_failures": float(max(s.get("failures") or 0 for s in stores)),
     }
     archives = [s["wal"] for s in stores if s.get("wal")]
-    looked = [wal["gaps"] for wal in archives if wal.get("gaps") is not None]
-    if looked:
-        found["matriarch_wal_archive_gap"] = float(any(not gap.get("until") for gaps in looked for gap in gaps))
+    gap_lists = [wal["gaps"] for wal in archives if wal.get("gaps") is not None]
+    if gap_lists:
+        found["matriarch_wal_archive_gap"] = float(any(not gap.get("until") for gaps in gap_lists for gap in gaps))
     if archives and now is not None:
         since = [t for wal in archives if (t := parse_time(wal.get("frozenSince"))) is not None]
         found["matriarch_wal_expiry_frozen_seconds"] = max(0.0, *((now - t).total_seconds() for t in since), 0.0)

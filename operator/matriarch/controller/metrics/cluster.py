@@ -32,9 +32,9 @@ def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
     if epoch is not None:
         gauges["matriarch_cluster_epoch"] = float(epoch)
     late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose
-    told = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
-    if told:
-        gauges["matriarch_cluster_replica_lag_seconds"] = float(max(i["lagSeconds"] for i in told))
+    reporting = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
+    if reporting:
+        gauges["matriarch_cluster_replica_lag_seconds"] = float(max(i["lagSeconds"] for i in reporting))
     return ClusterMetrics(conditions, gauges)
 
 

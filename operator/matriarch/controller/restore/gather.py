@@ -43,20 +43,20 @@ async def facts(
     found: Object,
     restore: Restore,
     mode: Mode,
-    around: BackupContext,
+    context: BackupContext,
     source: RestoreSourceState,
     job_of_step: str | None,
-    looked: JobStatus,
+    job_status: JobStatus,
     env: Env,
 ) -> RestoreFacts:
-    status, namespace = restore.status, around.namespace
+    status, namespace = restore.status, context.namespace
     step = current_step(restore, mode)
     checking = step is Step.CHECK
     needs: tuple[JobDependency, ...] = ()
     if checking and source.place is not None:
         needs = await store.needs(env.kube, namespace, source.place)
     safety_name = safety_backup_name(restore)
-    safety = next((b for b in around.backups if b["metadata"]["name"] == safety_name), None)
+    safety = next((b for b in context.backups if b["metadata"]["name"] == safety_name), None)
     started = next((s.started_at for s in status.steps if s.state == "running"), None)
     made = parse_time(restore.metadata.creation_timestamp)
     assert made is not None
@@ -65,46 +65,46 @@ async def facts(
         verdict = physical.check_recovery_target(restore) or verdict
     skips = _skips_safety(restore)
     if checking and mode.in_place:
-        verdict = verdict or _not_in_place(around, safety=not skips)
+        verdict = verdict or _not_in_place(context, safety=not skips)
     if checking:
         verdict = (
             run_once.detect_recreation(found)
             or verdict
             or await restore_source.wait_for_retention(source, namespace, env)
         )
-    seen = await in_place.read_in_place_state(env, restore, around, mode, step)
-    rival, gives_way = _rival(found, around)
-    busy, work = _busy(around, safety_name), NO_JOB
+    seen = await in_place.read_in_place_state(env, restore, context, mode, step)
+    rival, gives_way = _rival(found, context)
+    busy, work = _busy(context, safety_name), NO_JOB
     if job_of_step is not None:
         work = StepJob(
             made=status.attempt or 0,
             noted=status.job == job_of_step,
-            job=looked.job,
-            suspended=looked.suspended,
-            result=looked.result,
+            job=job_status.job,
+            suspended=job_status.suspended,
+            result=job_status.result,
             began=_began(found, parse_time(started)),
         )
     return RestoreFacts(
         name=restore.metadata.name,
         uid=restore.metadata.uid,
-        now=around.now,
+        now=context.now,
         created=made,
         mode=mode,
         confirmation=restore.spec.in_place.confirm if restore.spec.in_place else None,
-        target_name=around.name,
+        target_name=context.name,
         phase=Phase(status.phase) if status.phase else None,
         steps=in_place.steps_of(restore, mode),
         step_started=parse_time(started),
         source=verdict,
         needs=needs,
-        target=_target(around),
+        target=_target(context),
         target_uid=status.target_uid,
-        leftover=await _leftover(around, env) if checking and not mode.in_place else None,
+        leftover=await _leftover(context, env) if checking and not mode.in_place else None,
         rival=rival,
         rival_gives_way=gives_way,
-        later=_later(found, around),
+        later=_later(found, context),
         busy=busy["metadata"]["name"] if busy is not None else None,
-        busy_heard=_heard(busy) if busy is not None else _last_end(around),
+        busy_heard=_heard(busy) if busy is not None else _last_end(context),
         safety_name=safety_name,
         safety=_safety(safety),
         work=work,
@@ -119,9 +119,9 @@ async def facts(
         workloads=seen.workloads,
         room=seen.pods.room,
         refused=seen.refused,
-        left=_left(around, seen.hold),
+        left=_left(context, seen.hold),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
-        sqlite=await read_sqlite_facts(env, restore, around, source, step),
+        sqlite=await read_sqlite_facts(env, restore, context, source, step),
     )
 
 
@@ -130,40 +130,40 @@ def _began(restore: Object, since: datetime | None) -> bool:
 
     The status keeps the previous step's progress until then, so the timestamps are compared.
     """
-    said = parse_time(((restore.get("status") or {}).get("progress") or {}).get("updatedAt"))
-    return said is not None and since is not None and said > since
+    updated_at = parse_time(((restore.get("status") or {}).get("progress") or {}).get("updatedAt"))
+    return updated_at is not None and since is not None and updated_at > since
 
 
 def _skips_safety(restore: Restore) -> bool:
     return restore.spec.in_place is not None and bool(restore.spec.in_place.skip_safety_backup)
 
 
-def _not_in_place(around: BackupContext, *, safety: bool) -> Verdict | None:
+def _not_in_place(context: BackupContext, *, safety: bool) -> Verdict | None:
     """Return why the cluster cannot be restored in place, or None if it can.
 
     A replica cluster holds its source's data. A cluster without a store cannot take the safety backup that must precede
     the replacement.
     """
-    cluster, replica = around.cluster, around.defaults.replica if around.defaults is not None else None
+    cluster, replica = context.cluster, context.defaults.replica if context.defaults is not None else None
     if replica is not None and replica.enabled:
         message = (
-            f"DatabaseCluster {around.name} is a replica cluster and gets its data from {replica.source}: "
+            f"DatabaseCluster {context.name} is a replica cluster and gets its data from {replica.source}: "
             "restore the source, or promote this cluster first."
         )
         return Verdict(Readiness.STALLED, "ReplicaCluster", message)
     if not safety or cluster is None or (cluster.spec.backup is not None and cluster.spec.backup.stores):
         return None
     message = (
-        f"DatabaseCluster {around.name} has no backup store, and its data is replaced only after a safety backup: set "
+        f"DatabaseCluster {context.name} has no backup store, and its data is replaced only after a safety backup: set "
         "its spec.backup.stores, or restore into a new cluster."
     )
     return Verdict(Readiness.STALLED, "NoStore", message)
 
 
-def _target(around: BackupContext) -> TargetFacts | None:
-    if around.cluster is None:
+def _target(context: BackupContext) -> TargetFacts | None:
+    if context.cluster is None:
         return None
-    metadata, status = around.cluster.metadata, around.cluster.status
+    metadata, status = context.cluster.metadata, context.cluster.status
     available = any(c.type == "Available" and c.status == "True" for c in status.conditions)
     return TargetFacts(
         uid=metadata.uid,
@@ -174,26 +174,28 @@ def _target(around: BackupContext) -> TargetFacts | None:
     )
 
 
-async def _leftover(around: BackupContext, env: Env) -> str | None:
+async def _leftover(context: BackupContext, env: Env) -> str | None:
     """Return the name of a claim or Lease left by a deleted cluster with the target's name.
 
     A new cluster would adopt that data instead of receiving the backup.
     """
     for kind in ("PersistentVolumeClaim", "Lease"):
-        found = await env.kube.list(kind, around.namespace, {names.CLUSTER_LABEL: around.name})
+        found = await env.kube.list(kind, context.namespace, {names.CLUSTER_LABEL: context.name})
         if found:
             return f"{kind} {found[0]['metadata']['name']}"
     return None
 
 
-def _left(around: BackupContext, hold: HoldFacts | None) -> str:
-    stores = around.cluster is not None and around.cluster.spec.backup is not None and around.cluster.spec.backup.stores
+def _left(context: BackupContext, hold: HoldFacts | None) -> str:
+    stores = (
+        context.cluster is not None and context.cluster.spec.backup is not None and context.cluster.spec.backup.stores
+    )
     if hold is None or not hold.replaced or not stores:
         return ""
-    return store.folder(around.namespace, around.name, hold.replaced)
+    return store.folder(context.namespace, context.name, hold.replaced)
 
 
-def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
+def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
     """Return the earlier Restore that competes for the same cluster, and whether it yields to this one.
 
     The first Restore wins. Later ones are rejected instead of queued, because the situation will have changed by their
@@ -201,7 +203,7 @@ def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
     """
     ahead = [
         other
-        for other in sorted(around.restores, key=creation_order)
+        for other in sorted(context.restores, key=creation_order)
         if other["metadata"]["uid"] != restore["metadata"]["uid"]
         and not is_finished(other)
         and (
@@ -213,10 +215,10 @@ def _rival(restore: Object, around: BackupContext) -> tuple[str | None, bool]:
     return (str(found["metadata"]["name"]), not stays) if found is not None else (None, False)
 
 
-def _later(restore: Object, around: BackupContext) -> str | None:
+def _later(restore: Object, context: BackupContext) -> str | None:
     later = (
         str(r["metadata"]["name"])
-        for r in around.restores
+        for r in context.restores
         if not is_finished(r) and creation_order(r) > creation_order(restore)
     )
     return next(later, None)
@@ -224,12 +226,12 @@ def _later(restore: Object, around: BackupContext) -> str | None:
 
 def _lacks_backup(restore: Object) -> bool:
     status = restore.get("status") or {}
-    said = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
-    return status.get("phase") == Phase.PENDING and "MissingBackup" in said
+    reasons = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
+    return status.get("phase") == Phase.PENDING and "MissingBackup" in reasons
 
 
-def _busy(around: BackupContext, safety_name: str) -> Object | None:
-    begun = (b for b in around.open if (b.get("status") or {}).get("backupName"))
+def _busy(context: BackupContext, safety_name: str) -> Object | None:
+    begun = (b for b in context.open if (b.get("status") or {}).get("backupName"))
     return next((b for b in begun if b["metadata"]["name"] != safety_name), None)
 
 
@@ -238,8 +240,8 @@ def _heard(backup: Object) -> datetime | None:
     return parse_time((status.get("progress") or {}).get("updatedAt") or status.get("startedAt"))
 
 
-def _last_end(around: BackupContext) -> datetime | None:
-    ends = (parse_time((b.get("status") or {}).get("finishedAt")) for b in around.backups)
+def _last_end(context: BackupContext) -> datetime | None:
+    ends = (parse_time((b.get("status") or {}).get("finishedAt")) for b in context.backups)
     return max((end for end in ends if end is not None), default=None)
 
 

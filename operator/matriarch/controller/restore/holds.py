@@ -15,23 +15,23 @@ async def check_restore_hold(view: ClusterView, env: Env) -> str:
     While a new cluster waits for a Restore to fill its first volume, this also sets the view's deletion policy to
     `Delete`. The volumes have never held live data, so they are deleted with the resource.
     """
-    wish, lease = view.facts.wish, view.lease
+    desired, lease = view.facts.wish, view.lease
     if lease is not None and lease.state.suspended:
         return await _suspension(view, env)
-    if not (lease.state.held if lease is not None else bool(wish.restore) and not _began(view)):
+    if not (lease.state.held if lease is not None else bool(desired.restore) and not _began(view)):
         return ""
     b = view.blueprint
     view.blueprint = replace(b, defaults=replace(b.defaults, deletion_policy="Delete"))
-    found = await env.kube.get("Restore", b.namespace, wish.restore_name) if wish.restore_name else None
-    uid = lease.state.filling.restore if lease is not None and lease.state.filling is not None else wish.restore
+    found = await env.kube.get("Restore", b.namespace, desired.restore_name) if desired.restore_name else None
+    uid = lease.state.filling.restore if lease is not None and lease.state.filling is not None else desired.restore
     if found is None or found["metadata"]["uid"] != uid:
-        return f"Restore {wish.restore_name or uid}, which was to provide the data, no longer exists."
+        return f"Restore {desired.restore_name or uid}, which was to provide the data, no longer exists."
     phase = (found.get("status") or {}).get("phase")
     if phase == "Failed":
-        return f"Restore {wish.restore_name}, which was to provide the data, failed."
+        return f"Restore {desired.restore_name}, which was to provide the data, failed."
     if phase == "Complete":  # the annotation was copied from the manifest of an earlier cluster
         return (
-            f"Restore {wish.restore_name} has already completed and does not run again: remove the annotation "
+            f"Restore {desired.restore_name} has already completed and does not run again: remove the annotation "
             f"{names.FILLED_BY}, which was copied from another cluster."
         )
     return ""

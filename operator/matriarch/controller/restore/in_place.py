@@ -26,20 +26,20 @@ class InPlaceState:
 
 
 async def read_in_place_state(
-    env: Env, restore: Restore, around: BackupContext, mode: Mode, step: Step | None
+    env: Env, restore: Restore, context: BackupContext, mode: Mode, step: Step | None
 ) -> InPlaceState:
     """Read the state that the current step needs. A physical Restore into a new cluster needs only the Lease."""
-    namespace, in_place = around.namespace, restore.spec.in_place
+    namespace, in_place = context.namespace, restore.spec.in_place
     if mode is Mode.RECOVER:
-        return InPlaceState(hold=await physical.read_hold(env, namespace, around.name))
+        return InPlaceState(hold=await physical.read_hold(env, namespace, context.name))
     if in_place is None:
         return InPlaceState()
-    hold = await physical.read_hold(env, namespace, around.name)
+    hold = await physical.read_hold(env, namespace, context.name)
     pods = physical.Pods()
     unaware: tuple[str, ...] = ()
     if hold is not None and step in (Step.CHECK, Step.VERIFY, Step.CLOSE, Step.OPEN, Step.STOP):
         ask = step is not Step.STOP or hold.restore != restore.metadata.uid
-        pods = await physical.read_pods(env, around, hold.instance, ask=ask)
+        pods = await physical.read_pods(env, context, hold.instance, ask=ask)
         # Wait for unresponsive agents only before the instances are stopped, and not with `skipSafetyBackup`, where the
         # cluster may be broken.
         unaware = (*pods.old, *pods.silent) if step is Step.STOP and not in_place.skip_safety_backup else pods.old

@@ -109,32 +109,36 @@ async def _has_volume(env: Env, namespace: str, instance: str) -> bool:
     return claim is not None and "deletionTimestamp" not in claim["metadata"]
 
 
-async def lift_hold(env: Env, around: BackupContext, restore: Restore) -> None:
+async def lift_hold(env: Env, context: BackupContext, restore: Restore) -> None:
     """Lift the hold with one compare-and-swap of the Lease, which lets the instances start.
 
     For a new cluster, the same write records the spec's deletion policy. Raises Conflict if the Lease changed
     concurrently.
     """
-    found = await env.kube.get("Lease", around.namespace, around.name)
-    if found is None or around.defaults is None:
+    found = await env.kube.get("Lease", context.namespace, context.name)
+    if found is None or context.defaults is None:
         return  # the next reconcile handles the missing object
     read = lease_codec.from_manifest(found)
     filling = read.state.filling
     if filling is None or filling.done or filling.restore != restore.metadata.uid:
         return
     state = lease_changes.mark_restored(read.state, restore.metadata.uid)
-    notes = {names.DELETION_POLICY: around.defaults.deletion_policy} if read.state.epoch == 0 else {}
+    notes = {names.DELETION_POLICY: context.defaults.deletion_policy} if read.state.epoch == 0 else {}
     await _swap(env, found, read.state, state, notes)
 
 
-async def suspend(env: Env, around: BackupContext, restore: Restore, instance: str) -> None:
+async def suspend(env: Env, context: BackupContext, restore: Restore, instance: str) -> None:
     """Suspend the running cluster with one compare-and-swap of its Lease, to restore onto the volume of `instance`.
 
     Raises Conflict if the Lease changed concurrently, and Refused if the cluster cannot be suspended for a restore.
     """
-    if around.cluster is not None and around.cluster.spec.replica is not None and around.cluster.spec.replica.enabled:
+    if (
+        context.cluster is not None
+        and context.cluster.spec.replica is not None
+        and context.cluster.spec.replica.enabled
+    ):
         raise Refused("The cluster has become a replica cluster and holds its source's data.", reason="ReplicaCluster")
-    found = await env.kube.get("Lease", around.namespace, around.name)
+    found = await env.kube.get("Lease", context.namespace, context.name)
     if found is None:
         return
     read = lease_codec.from_manifest(found)
@@ -167,14 +171,14 @@ class Pods:
     doors: Mapping[str, ClientAccess] = field(default_factory=dict)
 
 
-async def read_pods(env: Env, around: BackupContext, instance: str, *, ask: bool) -> Pods:
+async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: bool) -> Pods:
     """Read the cluster's instance Pods and, with `ask`, query their agents."""
-    found = await env.kube.list("Pod", around.namespace, names.selector(around.name))
+    found = await env.kube.list("Pod", context.namespace, names.selector(context.name))
     pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in (p["metadata"].get("labels") or {})}
     asked = [parse_time(p["metadata"].get("deletionTimestamp")) for p in pods.values()]
     since = max((a for a in asked if a is not None), default=None) if all(asked) else None
     answers = (
-        dict(zip(pods, await asyncio.gather(*(_ask(env, around, p) for p in pods.values())), strict=True))
+        dict(zip(pods, await asyncio.gather(*(_ask(env, context, p) for p in pods.values())), strict=True))
         if ask
         else {}
     )
@@ -190,23 +194,26 @@ async def read_pods(env: Env, around: BackupContext, instance: str, *, ask: bool
 
 
 def _agent_credentials(answer: Mapping[str, Any]) -> ClientAccess:
-    told = str(answer.get("told_closed_by") or "")
-    return ClientAccess(told=told, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
+    requested_by = str(answer.get("told_closed_by") or "")
+    return ClientAccess(told=requested_by, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
 
 
-async def _ask(env: Env, around: BackupContext, pod: Object) -> Mapping[str, Any] | None:
-    authority = await env.kube.get("Secret", around.namespace, names.authority(around.name))
-    door, ip = agent_credentials(around.namespace, around.name, authority), (pod.get("status") or {}).get("podIP")
-    if door is None or not ip:
+async def _ask(env: Env, context: BackupContext, pod: Object) -> Mapping[str, Any] | None:
+    authority = await env.kube.get("Secret", context.namespace, names.authority(context.name))
+    credentials, ip = (
+        agent_credentials(context.namespace, context.name, authority),
+        (pod.get("status") or {}).get("podIP"),
+    )
+    if credentials is None or not ip:
         return None
     try:
-        return await env.agents.status(door, pod["metadata"]["name"], ip, limit=STATUS_TIMEOUT)
+        return await env.agents.status(credentials, pod["metadata"]["name"], ip, limit=STATUS_TIMEOUT)
     except MatriarchError:
         return None
 
 
 def check_job(
-    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
     """Return the template of the Job that checks that the backup exists and can reach the recovery target."""
     assert source.place is not None
@@ -218,12 +225,12 @@ def check_job(
         manifest_sha256=source.manifest_sha256,
         written=_written(restore),
     )
-    wish = verification.check_job(env, found, restore, around, source, name, verify)
-    return replace(wish, image=_image(restore, source) or wish.image)
+    template = verification.check_job(env, found, restore, context, source, name, verify)
+    return replace(template, image=_image(restore, source) or template.image)
 
 
 async def recover_job(
-    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
     """Return the template of the Job that fills the volume of the instance that starts first.
 
@@ -231,12 +238,12 @@ async def recover_job(
     """
     assert source.place is not None
     assert source.identity is not None
-    status, cluster = restore.status, around.cluster
+    status, cluster = restore.status, context.cluster
     if cluster is None:
-        raise Refused(f"DatabaseCluster {around.name} no longer exists.", reason="TargetDeleted")
-    lease = await env.kube.get("Lease", around.namespace, around.name)
+        raise Refused(f"DatabaseCluster {context.name} no longer exists.", reason="TargetDeleted")
+    lease = await env.kube.get("Lease", context.namespace, context.name)
     if lease is None:
-        raise Refused(f"The Lease {around.name} no longer exists.", reason="TargetDeleted")
+        raise Refused(f"The Lease {context.name} no longer exists.", reason="TargetDeleted")
     checked = status.checked or CheckedBackup()
     task = job_spec.RecoverTask(
         backup=status.backup_name or source.backup,
@@ -249,18 +256,18 @@ async def recover_job(
         replaced=_replaced(cluster) if restore.spec.in_place is not None else None,
         written=_written(restore),
     )
-    wish = job_template(
-        env, around, source.place, task, name=name, owner=found, source=source.identity, max_rate=restore.spec.max_rate
+    template = job_template(
+        env, context, source.place, task, name=name, owner=found, source=source.identity, max_rate=restore.spec.max_rate
     )
     asked = cluster.spec.resources
     limit = (asked.limits or {}).get("memory") if asked is not None else None
     wanted = (asked.requests if asked is not None else None) or {}
     requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
     return replace(
-        wish,
+        template,
         fills=lease_codec.from_manifest(lease).state.bootstrap,
         requests=requests,
-        memory=max(wish.memory, str(limit or wish.memory), requests["memory"], key=quantity),
+        memory=max(template.memory, str(limit or template.memory), requests["memory"], key=quantity),
     )
 
 

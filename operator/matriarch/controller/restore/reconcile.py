@@ -51,21 +51,21 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
             await application.restart_workloads(env, key.namespace)
         return None
     restore = Restore.model_validate(found)
-    around = await gather(key.namespace, target, env)
+    context = await gather(key.namespace, target, env)
     source = await source_of(restore, env)
     mode = _mode(restore, source)
     step = restore_gather.current_step(restore, mode)
     name = job_name(target, str(step), restore.metadata.uid, restore.status.attempt or 1)
-    looked = ABSENT
+    job_status = ABSENT
     if step in _JOB_STEPS:
-        looked = await read_job(env, key.namespace, name, restore.metadata.uid, around.now)
+        job_status = await read_job(env, key.namespace, name, restore.metadata.uid, context.now)
     facts = await restore_gather.facts(
-        found, restore, mode, around, source, name if step in _JOB_STEPS else None, looked, env
+        found, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
     )
-    if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and looked.job is None and not facts.work.noted:
+    if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and job_status.job is None and not facts.work.noted:
         restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
-    if step is Step.VERIFY and source.shipped and looked.job is None:
+    if step is Step.VERIFY and source.shipped and job_status.job is None:
         shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
         facts, source = replace(facts, unsettled=unsettled), replace(source, shipped_until=shipped_until)
     plan = plan_restore(facts)
@@ -73,10 +73,10 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         found,
         plan,
         mode,
-        now=around.now,
+        now=context.now,
         job=name,
         safety=facts.safety_name,
-        report=looked.report,
+        report=job_status.report,
         gone=source.cluster is None,
     )
     if restore.status.source_wal is not None:
@@ -84,15 +84,15 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     await _write(env, found, status)
     await _record_events(env, found, plan, step)
     try:
-        await _act(env, found, restore, mode, around, source, plan, name)
+        await _act(env, found, restore, mode, context, source, plan, name)
     except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
-        status = restore_status(found, plan, mode, now=around.now, job=name, safety=facts.safety_name, report=None)
+        status = restore_status(found, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, found, status)
         await _record_events(env, found, plan, step)
-    if looked.manifest is not None and (plan.step is not step or plan.finished):
-        await release_volume(env, looked.manifest)
-    await clean_up(env, looked, delete=plan.finished and plan.phase is Phase.FAILED and looked.active)
+    if job_status.manifest is not None and (plan.step is not step or plan.finished):
+        await release_volume(env, job_status.manifest)
+    await clean_up(env, job_status, delete=plan.finished and plan.phase is Phase.FAILED and job_status.active)
     if plan.finished:
         await credentials.revoke(env, found, target)
     if plan.step is not step or plan.finished:
@@ -108,8 +108,8 @@ async def _end_job(env: Env, restore: Object) -> None:
     metadata, status = restore["metadata"], restore.get("status") or {}
     if status.get("phase") != Phase.FAILED or not status.get("job"):
         return
-    looked = await read_job(env, metadata["namespace"], status["job"], metadata["uid"], env.now())
-    await clean_up(env, looked, delete=looked.active)
+    job_status = await read_job(env, metadata["namespace"], status["job"], metadata["uid"], env.now())
+    await clean_up(env, job_status, delete=job_status.active)
 
 
 async def _release_deleted(key: Key, env: Env) -> None:
@@ -133,55 +133,55 @@ async def _act(
     found: Object,
     restore: Restore,
     mode: Mode,
-    around: BackupContext,
+    context: BackupContext,
     source: RestoreSourceState,
     plan: RestorePlan,
     name: str,
 ) -> None:
-    namespace = around.namespace
+    namespace = context.namespace
     if plan.create_cluster:
         checked = restore.status.checked or CheckedBackup()
         await create_if_absent(
             env, new_cluster_manifest(restore, source.cluster, checked, physical=mode is Mode.RECOVER)
         )
     elif plan.create_safety:
-        await create_if_absent(env, _safety_backup(restore, around, mode))
+        await create_if_absent(env, _safety_backup(restore, context, mode))
     elif plan.make_job is not None and source.place is not None:
         recovers = mode in (Mode.RECOVER, Mode.REPLACE)
         if recovers and plan.make_job is Step.VERIFY:
-            wish = restore_physical.check_job(env, found, restore, around, source, name)
+            template = restore_physical.check_job(env, found, restore, context, source, name)
         elif recovers:
-            wish = await restore_physical.recover_job(env, found, restore, around, source, name)
+            template = await restore_physical.recover_job(env, found, restore, context, source, name)
         elif plan.make_job is Step.VERIFY:
-            wish = _verify_job(env, found, restore, around, source, name)
+            template = _verify_job(env, found, restore, context, source, name)
         else:
-            if not around.is_sqlite:
-                await credentials.grant(env, found, around.name, around.now)
-            wish = _restore_job(env, found, restore, mode, around, source, name)
-        await create_job(env, wish)
+            if not context.is_sqlite:
+                await credentials.grant(env, found, context.name, context.now)
+            template = _restore_job(env, found, restore, mode, context, source, name)
+        await create_job(env, template)
     elif plan.resume_job:
         await resume_job(env, namespace, name)
     elif plan.suspend:
-        await restore_physical.suspend(env, around, restore, plan.suspend)
+        await restore_physical.suspend(env, context, restore, plan.suspend)
     elif plan.lift:
-        await restore_physical.lift_hold(env, around, restore)
+        await restore_physical.lift_hold(env, context, restore)
     elif plan.start:
         await application.restart_workloads(env, namespace, done=restore.metadata.uid)
     for workload in plan.scale:
         await application.stop(env, namespace, workload, restore.metadata.uid)
 
 
-def _safety_backup(restore: Restore, around: BackupContext, mode: Mode) -> Object:
+def _safety_backup(restore: Restore, context: BackupContext, mode: Mode) -> Object:
     return {
         "kind": "Backup",
         "metadata": {
             "name": restore_gather.safety_backup_name(restore),
-            "namespace": around.namespace,
-            "labels": {names.BACKUP_OF_LABEL: around.name},
+            "namespace": context.namespace,
+            "labels": {names.BACKUP_OF_LABEL: context.name},
             "annotations": {RESTORE: restore.metadata.name},
         },
         "spec": {
-            "cluster": around.name,
+            "cluster": context.name,
             "target": "primary",  # a replica may not have replayed every acknowledged commit
             **({"method": "physical"} if mode is Mode.REPLACE else {}),
         },
@@ -189,18 +189,18 @@ def _safety_backup(restore: Restore, around: BackupContext, mode: Mode) -> Objec
 
 
 def _verify_job(
-    env: Env, found: Object, restore: Restore, around: BackupContext, source: RestoreSourceState, name: str
+    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
     assert source.place is not None
     verify = job_spec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
     verify = replace(
         verify, shipped=litestream_restore.target(restore, source.shipped_until) if source.shipped else None
     )
-    return verification.check_job(env, found, restore, around, source, name, verify)
+    return verification.check_job(env, found, restore, context, source, name, verify)
 
 
 def _restore_job(
-    env: Env, found: Object, restore: Restore, mode: Mode, around: BackupContext, source: RestoreSourceState, name: str
+    env: Env, found: Object, restore: Restore, mode: Mode, context: BackupContext, source: RestoreSourceState, name: str
 ) -> JobTemplate:
     assert source.place is not None
     assert source.identity is not None
@@ -216,13 +216,13 @@ def _restore_job(
     )
     return job_template(
         env,
-        around,
+        context,
         source.place,
         task,
         name=name,
         owner=found,
         source=source.identity,
-        server=job_spec.ServerSpec(hosts=(f"{around.name}-rw",), user="postgres", prefer="primary"),
+        server=job_spec.ServerSpec(hosts=(f"{context.name}-rw",), user="postgres", prefer="primary"),
         max_rate=restore.spec.max_rate,
     )
 

@@ -27,10 +27,10 @@ async def resolve_source_wal(env: Env, restore: Restore, source: RestoreSourceSt
     """Return the Restore with `status.sourceWal` set, or a reason to wait. The position is fetched only once."""
     if restore.status.source_wal is not None:
         return restore, None
-    said = await _ask(env, restore, source)
-    if said is None or isinstance(said, Verdict):
-        return restore, said
-    status = restore.status.model_copy(update={"source_wal": said})
+    source_wal = await _ask(env, restore, source)
+    if source_wal is None or isinstance(source_wal, Verdict):
+        return restore, source_wal
+    status = restore.status.model_copy(update={"source_wal": source_wal})
     return restore.model_copy(update={"status": status}), None
 
 
@@ -46,18 +46,22 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
     moment = datetime.fromisoformat(wanted.time) if wanted.time is not None else None
     if moment is not None and moment > now:
         return None
-    around = await gather(restore.metadata.namespace, source.cluster.metadata.name, env)
-    if around.cluster is None or around.cluster.metadata.deletion_timestamp or not beside_archive(around, source.place):
+    context = await gather(restore.metadata.namespace, source.cluster.metadata.name, env)
+    if (
+        context.cluster is None
+        or context.cluster.metadata.deletion_timestamp
+        or not beside_archive(context, source.place)
+    ):
         return None
     unheard = wait_for(moment, now) if moment is not None else wait_for(_made(restore), now, BRIEFLY)
     if moment is not None and not is_settled(moment, now):
         return unheard
     try:
-        told = await _end_segment(env, around.namespace, around.name)
+        answer = await _end_segment(env, context.namespace, context.name)
     except (Refused, Unavailable):  # a switchover or an archiver restart; retried for a while
         return unheard
-    if moment is None or is_settled(moment, datetime.fromtimestamp(float(told["at"]), UTC)):
-        return SourceWal(timeline=int(told["timeline"]), lsn=str(told["lsn"]))
+    if moment is None or is_settled(moment, datetime.fromtimestamp(float(answer["at"]), UTC)):
+        return SourceWal(timeline=int(answer["timeline"]), lsn=str(answer["lsn"]))
     return unheard
 
 
@@ -68,15 +72,15 @@ def _made(restore: Restore) -> datetime:
 async def _end_segment(env: Env, namespace: str, cluster: str) -> dict[str, Any]:
     lease = await env.kube.get("Lease", namespace, cluster)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
-    door = agent_credentials(namespace, cluster, authority)
+    credentials = agent_credentials(namespace, cluster, authority)
     try:
         holder = lease_codec.from_manifest(lease).state.holder if lease is not None else None
     except ValueError:
         holder = None
-    if holder is None or door is None:
+    if holder is None or credentials is None:
         raise Unavailable(f"{cluster} has no primary")
     pod = await env.kube.get("Pod", namespace, holder.instance)
     ip = ((pod or {}).get("status") or {}).get("podIP")
     if not ip:
         raise Unavailable(f"{holder.instance} has no address")
-    return await env.agents.end_segment(door, holder.instance, ip)
+    return await env.agents.end_segment(credentials, holder.instance, ip)

@@ -108,18 +108,18 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
 def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
     """Store the warnings of a successful Job in the message of its step."""
     asked = Step.VERIFY if report.task == "verify" else Step.RESTORE
-    said = " ".join(filter(None, (*report.warnings, also if asked is Step.VERIFY else "")))
+    warnings = " ".join(filter(None, (*report.warnings, also if asked is Step.VERIFY else "")))
     for step in steps:
-        if step["name"] == asked and said:
-            step["message"] = said[:1024]
+        if step["name"] == asked and warnings:
+            step["message"] = warnings[:1024]
 
 
 def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
     """Append the restore step's warnings to the final verdict, where a user who waits for completion will see them."""
-    said = next((step.get("message") for step in steps if step["name"] == Step.RESTORE), None)
-    if plan.phase is not Phase.COMPLETE or not said:
+    message = next((step.get("message") for step in steps if step["name"] == Step.RESTORE), None)
+    if plan.phase is not Phase.COMPLETE or not message:
         return plan.verdict
-    return replace(plan.verdict, message=f"{plan.verdict.message} {said}")
+    return replace(plan.verdict, message=f"{plan.verdict.message} {message}")
 
 
 def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:

@@ -19,7 +19,7 @@ def check_job(
     env: Env,
     found: Object,
     restore: Restore,
-    around: BackupContext,
+    context: BackupContext,
     source: RestoreSourceState,
     name: str,
     verify: job_spec.VerifyTask,
@@ -30,9 +30,9 @@ def check_job(
     """
     assert source.place is not None
     assert source.identity is not None
-    wish = job_template(
+    template = job_template(
         env,
-        around,
+        context,
         source.place,
         verify,
         name=name,
@@ -42,10 +42,10 @@ def check_job(
         version=source.version,
         account=names.backup_account(source.cluster.metadata.name) if source.cluster is not None else None,
     )
-    return wish if around.cluster is not None else _as_in_new(wish, restore, source)
+    return template if context.cluster is not None else _as_in_new(template, restore, source)
 
 
-def _as_in_new(wish: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
+def _as_in_new(template: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
     """Give the Job the image, pull secrets and memory limit that the new cluster's spec will have.
 
     The image must be pulled the same way as for the cluster's Pods, because a registry may accept only the operator's
@@ -53,7 +53,7 @@ def _as_in_new(wish: JobTemplate, restore: Restore, source: RestoreSourceState) 
     """
     given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]
     secrets = next((g.image_pull_secrets for g in given if g is not None and g.image_pull_secrets is not None), [])
-    image = next((g.image for g in given if g is not None and g.image), wish.image)
+    image = next((g.image for g in given if g is not None and g.image), template.image)
     backup = next((g.backup for g in given if g is not None and g.backup is not None), None)
-    memory = memory_limit(wish.memory, backup)
-    return replace(wish, image=image, pull_secrets=tuple(s.name for s in secrets), memory=memory)
+    memory = memory_limit(template.memory, backup)
+    return replace(template, image=image, pull_secrets=tuple(s.name for s in secrets), memory=memory)

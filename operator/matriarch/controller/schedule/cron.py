@@ -62,13 +62,13 @@ def run_times(line: str, zone: str, now: datetime) -> Fires:
 def days_of(count: int, line: str, zone: str, now: datetime) -> int:
     """Estimate how many days `count` runs span, from the next few runs. Return 0 if no date matches."""
     begin = end = run_times(line, zone, now).last or now
-    looked = min(count, 8)
-    for _ in range(looked):
+    samples = min(count, 8)
+    for _ in range(samples):
         following = run_times(line, zone, end).next
         if following is None:
             break
         end = following
-    return round((end - begin) / timedelta(days=1) * count / looked) if looked else 0
+    return round((end - begin) / timedelta(days=1) * count / samples) if samples else 0
 
 
 def _expression(line: str) -> str:

@@ -52,47 +52,47 @@ class DrillState:
 
 
 async def read_drill_state(
-    found: Object, schedule: BackupSchedule, around: BackupContext, env: Env, resumed: datetime | None
+    found: Object, schedule: BackupSchedule, context: BackupContext, env: Env, resumed: datetime | None
 ) -> DrillState:
     """Gather the drill facts and compute the plan. Writes nothing."""
     active = schedule.status.drill.active if schedule.status.drill else None
-    looked = ABSENT
+    job_status = ABSENT
     if active is not None:
-        looked = await read_job(env, around.namespace, active.job, schedule.metadata.uid, around.now)
-    backup = _newest_good(around, schedule.metadata.name)
-    facts = _facts(schedule, around, backup, looked, resumed)
+        job_status = await read_job(env, context.namespace, active.job, schedule.metadata.uid, context.now)
+    backup = _newest_good(context, schedule.metadata.name)
+    facts = _facts(schedule, context, backup, job_status, resumed)
     if latest(found.get("status") or {}, asked=facts.asked) is None:
         facts = replace(facts, last=None)
     plan = plan_drill(facts)
     if plan.begin is not None and backup is not None:
-        plan = plan_drill(replace(facts, blocked=await _blocked(env, schedule, around, backup)))
-    restored = next((b for b in around.backups if active and b["metadata"]["name"] == active.backup), None)
+        plan = plan_drill(replace(facts, blocked=await _blocked(env, schedule, context, backup)))
+    restored = next((b for b in context.backups if active and b["metadata"]["name"] == active.backup), None)
     chosen = backup if plan.begin is not None else restored
-    status = drill_status(found, plan, around, looked.report, chosen)
+    status = drill_status(found, plan, context, job_status.report, chosen)
     conditions: tuple[Condition, ...] = ()
     if plan.restorable is not None:
-        said = plan.restorable
-        conditions = (Condition("Restorable", said.status, said.reason, said.message[:4096]),)
-    return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=looked)
+        restorable = plan.restorable
+        conditions = (Condition("Restorable", restorable.status, restorable.reason, restorable.message[:4096]),)
+    return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=job_status)
 
 
 def _facts(
     schedule: BackupSchedule,
-    around: BackupContext,
+    context: BackupContext,
     backup: Object | None,
-    looked: JobStatus,
+    job_status: JobStatus,
     resumed: datetime | None,
 ) -> DrillFacts:
     spec, status, last = schedule.spec, schedule.status.drill, schedule.status.last_drill
-    fires, refusal = cron.read(spec.drill.cron, spec.time_zone, around.now) if spec.drill else (NEVER, None)
+    fires, refusal = cron.read(spec.drill.cron, spec.time_zone, context.now) if spec.drill else (NEVER, None)
     active = status.active if status else None
     return DrillFacts(
-        now=around.now,
+        now=context.now,
         asked=spec.drill is not None,
         refusal=refusal,
         fires=fires,
         suspended=bool(spec.suspend),
-        since=cron.drill_changed_at(schedule, around.now),
+        since=cron.drill_changed_at(schedule, context.now),
         resumed=resumed,
         last_run=parse_time(status.last_run) if status else None,
         request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:256] or None,
@@ -100,14 +100,14 @@ def _facts(
         newest=_good(backup),
         active=ActiveDrill(
             backup=active.backup,
-            started=parse_time(active.started_at) or around.now,
+            started=parse_time(active.started_at) or context.now,
             scheduled=parse_time(active.scheduled_for),
             seen=bool(active.job_seen),
         )
         if active is not None
         else None,
-        job=looked.job,
-        result=looked.result,
+        job=job_status.job,
+        result=job_status.result,
         last=LastDrill(
             passed=last.result == "Passed", backup=last.backup or "", reason=last.reason, message=last.message
         )
@@ -116,11 +116,11 @@ def _facts(
     )
 
 
-def _newest_good(around: BackupContext, schedule: str) -> Object | None:
+def _newest_good(context: BackupContext, schedule: str) -> Object | None:
     """Return the schedule's newest good Backup, which retention always keeps."""
     good = [
         b
-        for b in around.backups
+        for b in context.backups
         if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule
         and (b.get("status") or {}).get("phase") == Phase.COMPLETE
         and b["status"].get("finishedAt")
@@ -137,27 +137,27 @@ def _good(backup: Object | None) -> DrillCandidate | None:
     return DrillCandidate(name=backup["metadata"]["name"], finished=finished)
 
 
-async def _blocked(env: Env, schedule: BackupSchedule, around: BackupContext, backup: Object) -> Verdict | None:
+async def _blocked(env: Env, schedule: BackupSchedule, context: BackupContext, backup: Object) -> Verdict | None:
     """Return why a drill Job could not restore this Backup. This is checked before the Job is created."""
-    if around.cluster is None:
+    if context.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} does not exist, and a drill needs its image and settings."
         return Verdict(Readiness.STALLED, "MissingCluster", message)
     place = store.location_of(Backup.model_validate(backup))
     if place is None:
         message = f"Backup {backup['metadata']['name']} does not record which store holds it."
         return Verdict(Readiness.STALLED, "UnknownStore", message)
-    for need in await store.needs(env.kube, around.namespace, place):
+    for need in await store.needs(env.kube, context.namespace, place):
         if (verdict := check_dependency(need)) is not None:
             return verdict
     try:
-        schedule_drill_job.drill_templates(env, schedule, around, backup, place, "", backup)
+        schedule_drill_job.drill_templates(env, schedule, context, backup, place, "", backup)
     except Refused as error:
         return Verdict(Readiness.STALLED, error.reason, str(error))
     return None
 
 
 async def execute_drill_plan(
-    env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState
+    env: Env, found: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState
 ) -> None:
     """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
     plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
@@ -166,25 +166,25 @@ async def execute_drill_plan(
         message = f"A drill of Backup {plan.begin.backup} has started."
         await env.recorder.record(found, "DrillStarted", message, kind="Normal")
     if plan.make_job and active is not None:
-        await _make(env, found, schedule, around, seen, active.job)
+        await _make(env, found, schedule, context, seen, active.job)
     if plan.ended is not None:
         if plan.ended.passed:
             await env.recorder.record(found, "DrillPassed", plan.ended.message, kind="Normal")
         else:
             await env.recorder.record(found, "DrillFailed", plan.ended.message, kind="Warning")
-        env.enqueue(OF_CLUSTER, around.namespace, schedule.spec.cluster)  # the result may change ObjectivesMet
+        env.enqueue(OF_CLUSTER, context.namespace, schedule.spec.cluster)  # the result may change ObjectivesMet
         if seen.job.manifest is not None and has_claim(seen.job.manifest):
             await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
 
 
 async def _make(
-    env: Env, found: Object, schedule: BackupSchedule, around: BackupContext, seen: DrillState, name: str
+    env: Env, found: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState, name: str
 ) -> None:
     place = store.location_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
     try:
         if seen.backup is None or place is None:
             raise Refused("The Backup chosen for the drill no longer exists.", reason="MissingBackup")
-        wish, drill = schedule_drill_job.drill_templates(env, schedule, around, seen.backup, place, name, found)
-        await create_job(env, wish, partial(drill_job, drill=drill))
+        template, drill = schedule_drill_job.drill_templates(env, schedule, context, seen.backup, place, name, found)
+        await create_job(env, template, partial(drill_job, drill=drill))
     except REFUSALS as e:  # reported, and retried for a while
         await env.recorder.record(found, "JobRefused", f"Cannot create the drill's Job: {e}", kind="Warning")

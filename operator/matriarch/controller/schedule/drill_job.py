@@ -40,7 +40,7 @@ def name_of(schedule: BackupSchedule, backup: str, begun: str) -> str:
 def drill_templates(
     env: Env,
     schedule: BackupSchedule,
-    around: BackupContext,
+    context: BackupContext,
     backup: Object,
     place: StoreLocation,
     name: str,
@@ -49,10 +49,10 @@ def drill_templates(
     """Return the templates for the drill's Job. Raises Refused if the queries make the payload too large."""
     drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
-    task = _task(drill, around, parsed, place, timeout)
+    task = _task(drill, context, parsed, place, timeout)
     if parsed.spec.method == "physical":
-        place = store.with_archive(place, around.cluster)
-    made = job_template(env, around, place, task, name=name, owner=owner, max_rate=drill.max_rate)
+        place = store.with_archive(place, context.cluster)
+    made = job_template(env, context, place, task, name=name, owner=owner, max_rate=drill.max_rate)
     if len(made.task) > TASK_LIMIT:
         raise Refused(
             f"spec.drill.queries make the Job's payload {len(made.task)} bytes long, and the limit is "
@@ -68,17 +68,17 @@ def drill_templates(
     )
 
 
-def _task(drill: Drill, around: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
+def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
     physical = backup.spec.method == "physical"
-    archive = physical and _archive_is_beside(around, place)
-    database = around.defaults.database if around.defaults is not None else "app"
+    archive = physical and _archive_is_beside(context, place)
+    database = context.defaults.database if context.defaults is not None else "app"
     return DrillTask(
         backup=backup.status.backup_name or "",
         method="physical" if physical else "logical",
         folder=FOLDER,
         manifest_sha256=backup.status.manifest_sha256,
         archive=archive,
-        archived_to=_archived_to(around) if archive and beside_archive(around, place) else None,
+        archived_to=_archived_to(context) if archive and beside_archive(context, place) else None,
         queries=tuple(
             DrillQuery(
                 name=q.name,
@@ -95,31 +95,31 @@ def _task(drill: Drill, around: BackupContext, backup: Backup, place: StoreLocat
     )
 
 
-def _archive_is_beside(around: BackupContext, place: StoreLocation) -> bool:
+def _archive_is_beside(context: BackupContext, place: StoreLocation) -> bool:
     """Return whether the WAL archive is in the backup's store. A Job mounts the credentials of only one store.
 
     The Job reads the archive in the backup's folder. After an in-place restore, that is the archive of the replaced
     data, which no longer grows.
     """
-    archive = around.defaults.wal_archive if around.defaults is not None else None
+    archive = context.defaults.wal_archive if context.defaults is not None else None
     if archive is None or place.store.local is not None:
         return False
     above = StoreLocation(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
     return store.address(above) == store.address(place)
 
 
-def _archived_to(around: BackupContext) -> str | None:
-    told = around.cluster.status.wal_archive if around.cluster is not None else None
-    return told.last_lsn if told is not None else None
+def _archived_to(context: BackupContext) -> str | None:
+    archive = context.cluster.status.wal_archive if context.cluster is not None else None
+    return archive.last_lsn if archive is not None else None
 
 
-def archive_behind(around: BackupContext, backup: Object) -> int | None:
+def archive_behind(context: BackupContext, backup: Object) -> int | None:
     """Return how many seconds the WAL that follows this Backup has been waiting to be archived.
 
     Return None while the archive is failing or reports no status.
     """
-    cluster = around.cluster
-    if cluster is None or cluster.status.wal_archive is None or not is_base(around, backup):
+    cluster = context.cluster
+    if cluster is None or cluster.status.wal_archive is None or not is_base(context, backup):
         return None
     if not any(c.type == "ArchivingWal" and c.status == "True" for c in cluster.status.conditions):
         return None
@@ -129,9 +129,9 @@ def archive_behind(around: BackupContext, backup: Object) -> int | None:
 def drill_volume(asked: DrillStorage | None, backup: Backup) -> DrillVolume:
     """Return the volume for a temporary copy of the backup."""
     size = restored_size(backup.status)
-    room = size * (PHYSICAL_ROOM if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
+    needed = size * (PHYSICAL_ROOM if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
     return DrillVolume(
-        size=(asked.size if asked else None) or str(room),
+        size=(asked.size if asked else None) or str(needed),
         needed=size,
         storage_class=asked.storage_class_name if asked else None,
     )

@@ -26,17 +26,17 @@ conclusive drill, which may put retention on hold.
 
 
 def drill_status(
-    found: Object, plan: DrillPlan, around: BackupContext, report: result.Result | None, backup: Object | None
+    found: Object, plan: DrillPlan, context: BackupContext, report: result.Result | None, backup: Object | None
 ) -> dict[str, Any]:
     """Return the fields `drill`, `lastDrill` and `drills`. `backup` is the Backup of the starting or running drill."""
     previous = found.get("status") or {}
-    status = _present(found, plan, around, backup)
+    status = _present(found, plan, context, backup)
     records = list(previous.get("drills") or ())
     last = previous.get("lastDrill")
     if plan.ended is not None:
         active = (previous.get("drill") or {}).get("active") or {}
         figures = report.drill if report is not None and plan.ended.passed else None
-        last = _record(plan.ended, around, figures, backup, active.get("archiveBehindSeconds"))
+        last = _record(plan.ended, context, figures, backup, active.get("archiveBehindSeconds"))
         records = _kept([last, *records])
     made = {"drill": status or None, "lastDrill": last, "drills": records or None}
     return {key: value for key, value in made.items() if value is not None}
@@ -72,7 +72,7 @@ def retention_hold_reason(schedule: BackupSchedule, status: Mapping[str, Any]) -
     return hold_message(found, schedule.metadata.name) if asked else ""
 
 
-def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Object | None) -> dict[str, Any]:
+def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Object | None) -> dict[str, Any]:
     schedule = BackupSchedule.model_validate(found)
     before = (found.get("status") or {}).get("drill") or {}
     active = None if plan.ended is not None else before.get("active")
@@ -81,10 +81,10 @@ def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Obje
     if plan.begin is not None and backup is not None:
         active = {
             "backup": plan.begin.backup,
-            "job": drill_job.name_of(schedule, backup["metadata"]["uid"], around.now.isoformat()),
-            "startedAt": rfc3339(around.now),
+            "job": drill_job.name_of(schedule, backup["metadata"]["uid"], context.now.isoformat()),
+            "startedAt": rfc3339(context.now),
             "scheduledFor": rfc3339(plan.begin.scheduled) if plan.begin.scheduled else None,
-            "archiveBehindSeconds": drill_job.archive_behind(around, backup),
+            "archiveBehindSeconds": drill_job.archive_behind(context, backup),
         }
         active = {key: value for key, value in active.items() if value is not None}
     made = {
@@ -99,7 +99,7 @@ def _present(found: Object, plan: DrillPlan, around: BackupContext, backup: Obje
 
 
 def _record(
-    ended: FinishedDrill, around: BackupContext, figures: DrillResult | None, backup: Object | None, behind: int | None
+    ended: FinishedDrill, context: BackupContext, figures: DrillResult | None, backup: Object | None, behind: int | None
 ) -> dict[str, Any]:
     made: dict[str, Any] = {
         "backup": ended.backup,
@@ -108,7 +108,7 @@ def _record(
         "reason": ended.reason or "Unknown",
         "message": ended.message[:1024],
         "startedAt": rfc3339(ended.started),
-        "finishedAt": rfc3339(around.now),
+        "finishedAt": rfc3339(context.now),
         "scheduledFor": rfc3339(ended.scheduled) if ended.scheduled else None,
     }
     if figures is not None:

@@ -54,11 +54,11 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         METRICS.forget_schedule(key.namespace, key.name)
         return None
     schedule = BackupSchedule.model_validate(found)
-    around = await gather(key.namespace, schedule.spec.cluster, env)
-    drill = await schedule_drill.read_drill_state(found, schedule, around, env, cron.resumed_at(schedule, around.now))
+    context = await gather(key.namespace, schedule.spec.cluster, env)
+    drill = await schedule_drill.read_drill_state(found, schedule, context, env, cron.resumed_at(schedule, context.now))
     doubt = drill_status.retention_hold_reason(schedule, drill.status)
-    retention = await schedule_retention.read_retention_state(schedule, around, env, doubt)
-    facts = _facts(found, schedule, around, retention)
+    retention = await schedule_retention.read_retention_state(schedule, context, env, doubt)
+    facts = _facts(found, schedule, context, retention)
     plan = plan_schedule(facts)
     await clean_up(env, retention.job, delete=retention.outdated)
     for name in plan.prune:
@@ -67,12 +67,12 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         await _create(env, found, schedule, plan.create)
     retains = plan.retention_after is not None
     if plan.retention_after is not None and (
-        refused := await schedule_retention.start(env, found, schedule, around, plan.retention_after, doubt)
+        refused := await schedule_retention.start(env, found, schedule, context, plan.retention_after, doubt)
     ):  # leave retention unrecorded, so that the next reconcile retries it
         plan = replace(plan, retention_after=None)
         retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
-    await _report(env, found, schedule, around, plan, retention, drill, doubt)
-    await schedule_drill.execute_drill_plan(env, found, schedule, around, drill)
+    await _report(env, found, schedule, context, plan, retention, drill, doubt)
+    await schedule_drill.execute_drill_plan(env, found, schedule, context, drill)
     METRICS.forget_schedule(key.namespace, key.name)  # the schedule may have pointed at another cluster
     METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
         **drill_status.drill_gauges(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
@@ -86,32 +86,32 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     return min(again, default=None)
 
 
-def _facts(found: Object, schedule: BackupSchedule, around: BackupContext, retention: RetentionState) -> ScheduleFacts:
+def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, retention: RetentionState) -> ScheduleFacts:
     spec, status = schedule.spec, schedule.status
-    fires, refusal = cron.read(spec.cron, spec.time_zone, around.now)
-    if around.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
+    fires, refusal = cron.read(spec.cron, spec.time_zone, context.now)
+    if context.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
         refusal = refusal or unsupported.message
     made = parse_time(schedule.metadata.creation_timestamp)
     assert made is not None
-    of_it = [b for b in around.backups if _is_of(b, schedule.metadata.name)]
+    of_it = [b for b in context.backups if _is_of(b, schedule.metadata.name)]
     drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
     return ScheduleFacts(
         name=schedule.metadata.name,
         cluster=spec.cluster,
-        missing=_missing(found, around),
+        missing=_missing(found, context),
         created=made,
-        now=around.now,
+        now=context.now,
         refusal=refusal,
         fires=fires,
-        since=cron.changed_at(schedule, around.now),
+        since=cron.changed_at(schedule, context.now),
         suspended=bool(spec.suspend),
-        resumed=cron.resumed_at(schedule, around.now),
+        resumed=cron.resumed_at(schedule, context.now),
         last_run=parse_time(status.last_run),
         runs=tuple(
             replace(
                 run,
-                proven=run.backup_id in around.proven,
-                pinned=run.pinned or run.backup_id in around.read or run.name == drilled,
+                proven=run.backup_id in context.proven,
+                pinned=run.pinned or run.backup_id in context.read or run.name == drilled,
             )
             for run in map(_run, of_it)
         ),
@@ -138,14 +138,14 @@ def _kept_days(spec: BackupScheduleSpec, now: datetime) -> int:
     return max(defaults.kept_days(rules), by_count) + chain
 
 
-def _missing(schedule: Object, around: BackupContext) -> timedelta | None:
+def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
     """Return how long the cluster has been missing, according to the schedule's Ready condition."""
-    if around.cluster_object is not None:
+    if context.cluster_object is not None:
         return None
-    said = (schedule.get("status") or {}).get("conditions") or ()
-    ready = next((c for c in said if c["type"] == "Ready" and c["reason"] == "MissingCluster"), None)
+    previous = (schedule.get("status") or {}).get("conditions") or ()
+    ready = next((c for c in previous if c["type"] == "Ready" and c["reason"] == "MissingCluster"), None)
     since = parse_time(ready["lastTransitionTime"]) if ready is not None else None
-    return around.now - (since or around.now)
+    return context.now - (since or context.now)
 
 
 def _or(value: int | None, otherwise: int) -> int:
@@ -223,7 +223,7 @@ async def _report(
     env: Env,
     found: Object,
     schedule: BackupSchedule,
-    around: BackupContext,
+    context: BackupContext,
     plan: SchedulePlan,
     retention: RetentionState,
     drill: DrillState,
@@ -238,24 +238,26 @@ async def _report(
         wanted.append(
             Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
         )
-    if (place := cluster_store_location(around, schedule.spec.store)) is not None:
+    if (place := cluster_store_location(context, schedule.spec.store)) is not None:
         locks = place.store.s3 is not None and place.store.s3.object_lock is not None
-        days = _kept_days(schedule.spec, around.now) if locks else 0
-        if said := store.lock_advice(place.store, days, "retention"):
-            wanted.append(Condition("Advice", "True", "ReviewSpec", said))
+        days = _kept_days(schedule.spec, context.now) if locks else 0
+        if advice := store.lock_advice(place.store, days, "retention"):
+            wanted.append(Condition("Advice", "True", "ReviewSpec", advice))
     runs = [
-        _run(b) for b in around.backups if _is_of(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
+        _run(b)
+        for b in context.backups
+        if _is_of(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
     ]
     failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
     newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
     retained = {"after": plan.retention_after} if plan.retention_after else dict(retention.status)
     if doubt:
         retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
-    since = cron.changed_at(schedule, around.now)
+    since = cron.changed_at(schedule, context.now)
     status = {
         "observedGeneration": generation,
         "phase": "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active",
-        "conditions": conditions(previous.get("conditions") or (), wanted, generation, rfc3339(around.now)),
+        "conditions": conditions(previous.get("conditions") or (), wanted, generation, rfc3339(context.now)),
         "since": rfc3339(since) if since else None,
         "timing": cron.timing(schedule, schedule.spec.cron),
         "nextRun": rfc3339(plan.next_run) if plan.next_run else None,

@@ -43,7 +43,9 @@ class RetentionState:
     """The Job has not started and must be deleted."""
 
 
-async def read_retention_state(schedule: BackupSchedule, around: BackupContext, env: Env, doubt: str) -> RetentionState:
+async def read_retention_state(
+    schedule: BackupSchedule, context: BackupContext, env: Env, doubt: str
+) -> RetentionState:
     """Read the state of the latest retention Job.
 
     `doubt` is the reason why a failed drill puts retention on hold. It is not included in the returned status.
@@ -55,53 +57,57 @@ async def read_retention_state(schedule: BackupSchedule, around: BackupContext, 
     if status.pop("frozenReason", None) == DRILL_FAILED:  # the caller sets both again while the hold lasts
         status.pop("frozen", None)
     name = _job_name(schedule, remembered.after)
-    looked = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, around.now)
-    deleted = looked.report.deleted if looked.report is not None else ()
-    if looked.job is None or looked.manifest is None:  # deleted an hour after it finished, perhaps unobserved
-        status.setdefault("finishedAt", rfc3339(around.now))
+    job_status = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, context.now)
+    deleted = job_status.report.deleted if job_status.report is not None else ()
+    if job_status.job is None or job_status.manifest is None:  # deleted an hour after it finished, perhaps unobserved
+        status.setdefault("finishedAt", rfc3339(context.now))
         return RetentionState(RetentionRun(after=remembered.after, state="done"), status)
-    if looked.job.state is JobState.ACTIVE:
-        idle = looked.job.pending or looked.job.podless
-        if idle and _is_outdated(looked.manifest, schedule, around, remembered.after, doubt):
-            return RetentionState(job=looked, outdated=True)  # treated as never started, so a new Job follows at once
+    if job_status.job.state is JobState.ACTIVE:
+        idle = job_status.job.pending or job_status.job.podless
+        if idle and _is_outdated(job_status.manifest, schedule, context, remembered.after, doubt):
+            return RetentionState(
+                job=job_status, outdated=True
+            )  # treated as never started, so a new Job follows at once
         status.pop("frozen", None)
-        if waits := await _waits(looked, remembered.after, around, env):
+        if waits := await _waits(job_status, remembered.after, context, env):
             status["frozen"] = waits[:1024]
-        return RetentionState(RetentionRun(after=remembered.after, state="active"), status, looked)
-    status.setdefault("finishedAt", rfc3339(around.now))
-    if looked.report is not None and looked.report.ok:
+        return RetentionState(RetentionRun(after=remembered.after, state="active"), status, job_status)
+    status.setdefault("finishedAt", rfc3339(context.now))
+    if job_status.report is not None and job_status.report.ok:
         status["deleted"] = len(deleted)
-        if looked.report.backups is not None:
-            status["kept"] = looked.report.backups
-        status |= _announced(looked.report)
+        if job_status.report.backups is not None:
+            status["kept"] = job_status.report.backups
+        status |= _announced(job_status.report)
         status.pop("frozen", None)
-        if looked.report.warnings:
-            status["frozen"] = "; ".join(looked.report.warnings)[:1024]
-        return RetentionState(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, looked)
-    said = looked.report.message if looked.report is not None else f"Job {name} failed ({looked.job.reason})."
-    status["frozen"] = said[:1024]
-    return RetentionState(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, looked)
+        if job_status.report.warnings:
+            status["frozen"] = "; ".join(job_status.report.warnings)[:1024]
+        return RetentionState(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, job_status)
+    message = (
+        job_status.report.message if job_status.report is not None else f"Job {name} failed ({job_status.job.reason})."
+    )
+    status["frozen"] = message[:1024]
+    return RetentionState(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, job_status)
 
 
-def _is_outdated(job: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str) -> bool:
+def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, after: str, doubt: str) -> bool:
     """Whether a Job that has not started would get other rules now, or should wait.
 
     It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
     """
-    place = _place_after(after, around)
-    if place is None or around.choosing:  # no place means the Backup was deleted; a newer one triggers retention
+    place = _place_after(after, context)
+    if place is None or context.choosing:  # no place means the Backup was deleted; a newer one triggers retention
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
-    wanted = encode(_rules(schedule, around, place, doubt))
+    wanted = encode(_rules(schedule, context, place, doubt))
     return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
 
 
-async def _waits(looked: JobStatus, after: str, around: BackupContext, env: Env) -> str:
+async def _waits(job_status: JobStatus, after: str, context: BackupContext, env: Env) -> str:
     """Return a sentence that explains why the Job does not start."""
-    place = _place_after(after, around)
-    lacks = await store.missing_prerequisite(env.kube, around.namespace, place) if place is not None else ""
-    return lacks or (looked.job.waiting if looked.job is not None else "")
+    place = _place_after(after, context)
+    lacks = await store.missing_prerequisite(env.kube, context.namespace, place) if place is not None else ""
+    return lacks or (job_status.job.waiting if job_status.job is not None else "")
 
 
 def _announced(report: Result) -> dict[str, Any]:
@@ -117,24 +123,24 @@ def _job_name(schedule: BackupSchedule, after: str) -> str:
 
 
 async def start(
-    env: Env, owner: Object, schedule: BackupSchedule, around: BackupContext, after: str, doubt: str
+    env: Env, owner: Object, schedule: BackupSchedule, context: BackupContext, after: str, doubt: str
 ) -> str:
     """Start retention in the store of the Backup with uid `after`. Return why it cannot start now, or ""."""
-    place = _place_after(after, around)
-    if place is None or around.cluster is None:
+    place = _place_after(after, context)
+    if place is None or context.cluster is None:
         return ""
-    if around.choosing:
-        return f"Waiting for Restore {around.choosing} to check its backup, because it may choose any of them."
-    rules, name = _rules(schedule, around, place, doubt), _job_name(schedule, after)
+    if context.choosing:
+        return f"Waiting for Restore {context.choosing} to check its backup, because it may choose any of them."
+    rules, name = _rules(schedule, context, place, doubt), _job_name(schedule, after)
     try:
-        await create_job(env, job_template(env, around, place, rules, name=name, owner=owner))
+        await create_job(env, job_template(env, context, place, rules, name=name, owner=owner))
     except REFUSALS as e:
         return f"Cannot create the Job: {e}"
     return ""
 
 
 def _rules(
-    schedule: BackupSchedule, around: BackupContext, place: StoreLocation, doubt: str
+    schedule: BackupSchedule, context: BackupContext, place: StoreLocation, doubt: str
 ) -> repository_spec.Retention:
     rules = defaults.retention(schedule.spec)
     return repository_spec.Retention(
@@ -147,36 +153,36 @@ def _rules(
         grace_hours=rules.grace_hours or 0,
         dry_run=bool(rules.dry_run or doubt),  # a dry run still cleans up killed backups and lists what would expire
         schedule=schedule.metadata.name,
-        verified=around.proven,
-        pinned=(*_pinned(around), *_in_use(schedule, around), *around.read),
-        window_days=store_maintenance.window_of(around, place),
-        expected=store_maintenance.recorded_contents(around, place),
+        verified=context.proven,
+        pinned=(*_pinned(context), *_in_use(schedule, context), *context.read),
+        window_days=store_maintenance.window_of(context, place),
+        expected=store_maintenance.recorded_contents(context, place),
         # A bucket has its own clock. A local store would depend on the clock of whichever node runs the Job.
-        asked=rfc3339(around.now) if place.store.local is not None else None,
+        asked=rfc3339(context.now) if place.store.local is not None else None,
     )
 
 
-def _pinned(around: BackupContext) -> tuple[str, ...]:
+def _pinned(context: BackupContext) -> tuple[str, ...]:
     """Return the ids of the pinned backups, which are kept regardless of the rules.
 
     A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
     """
-    pinned = [b for b in around.backups if is_pinned(b)]
+    pinned = [b for b in context.backups if is_pinned(b)]
     return tuple(str((b.get("status") or {}).get("id") or b["metadata"]["name"]) for b in pinned)
 
 
-def _in_use(schedule: BackupSchedule, around: BackupContext) -> tuple[str, ...]:
+def _in_use(schedule: BackupSchedule, context: BackupContext) -> tuple[str, ...]:
     """Return the id of the backup that a running drill is reading."""
     active = schedule.status.drill.active if schedule.status.drill else None
     if active is None:
         return ()
-    ids = [(b.get("status") or {}).get("id") for b in around.backups if b["metadata"]["name"] == active.backup]
+    ids = [(b.get("status") or {}).get("id") for b in context.backups if b["metadata"]["name"] == active.backup]
     return tuple(str(i) for i in ids if i)
 
 
-def _place_after(after: str, around: BackupContext) -> StoreLocation | None:
+def _place_after(after: str, context: BackupContext) -> StoreLocation | None:
     """Return the location of the complete Backup with uid `after`, using the store settings in its status."""
-    backup = next((b for b in around.backups if b["metadata"]["uid"] == after), None)
+    backup = next((b for b in context.backups if b["metadata"]["uid"] == after), None)
     if backup is None:
         return None
     parsed = Backup.model_validate(backup)

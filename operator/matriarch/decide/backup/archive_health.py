@@ -25,18 +25,18 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
     if not facts.wish.archives:
         return None
     holder = facts.get(facts.holder) if facts.holder is not None else None
-    told = holder.agent.archive if holder is not None and holder.agent is not None else None
-    if told is None:
+    archive = holder.agent.archive if holder is not None and holder.agent is not None else None
+    if archive is None:
         message = "No instance reports on WAL archiving yet: it starts once the primary runs in an updated Pod."
         return Condition("ArchivingWal", "Unknown", "NotStarted", message)
     assert holder is not None
-    if told.error:
+    if archive.error:
         message = (
-            f"{holder.name} cannot archive its WAL: {told.error} It keeps retrying and discards no WAL, so "
+            f"{holder.name} cannot archive its WAL: {archive.error} It keeps retrying and discards no WAL, so "
             "its volume fills up meanwhile."
         )
-        return Condition("ArchivingWal", "False", told.reason or "StoreUnavailable", message)
-    if told.oldest_pending > LATE:
+        return Condition("ArchivingWal", "False", archive.reason or "StoreUnavailable", message)
+    if archive.oldest_pending > LATE:
         message = (
             f"{holder.name} writes WAL faster than it archives it, so losing the whole cluster would lose "
             "more than a minute of writes. The store or its network is too slow, or maxRate is too low; see "

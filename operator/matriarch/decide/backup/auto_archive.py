@@ -55,12 +55,12 @@ class AutoArchiveFacts:
     problem: str = ""
 
 
-def wants_to_begin(begun: AutoArchiveState | None, look: AutoArchiveFacts) -> bool:
-    if look.default is None or look.backup is None or look.pressure or (begun is not None and begun.proven):
+def wants_to_begin(begun: AutoArchiveState | None, facts: AutoArchiveFacts) -> bool:
+    if facts.default is None or facts.backup is None or facts.pressure or (begun is not None and begun.proven):
         return False
-    if begun is None or begun.store not in look.buckets:
+    if begun is None or begun.store not in facts.buckets:
         return True
-    return begun.gave_up is not None and look.backup > begun.gave_up
+    return begun.gave_up is not None and facts.backup > begun.gave_up
 
 
 def store(begun: AutoArchiveState, buckets: tuple[str, ...]) -> str | None:
@@ -74,20 +74,20 @@ def store(begun: AutoArchiveState, buckets: tuple[str, ...]) -> str | None:
     return buckets[0] if begun.proven and buckets else None
 
 
-def step(begun: AutoArchiveState | None, look: AutoArchiveFacts, *, can_begin: bool) -> AutoArchiveState | None:
+def step(begun: AutoArchiveState | None, facts: AutoArchiveFacts, *, can_begin: bool) -> AutoArchiveState | None:
     """Return the state to save, or None if nothing is archived and nothing ever was."""
-    if can_begin and wants_to_begin(begun, look) and look.default is not None:
-        return AutoArchiveState(store=look.default, since=look.now)
-    if begun is None or (goes_to := store(begun, look.buckets)) is None:
+    if can_begin and wants_to_begin(begun, facts) and facts.default is not None:
+        return AutoArchiveState(store=facts.default, since=facts.now)
+    if begun is None or (goes_to := store(begun, facts.buckets)) is None:
         return None
-    if look.stored and begun.gave_up is None:
+    if facts.stored and begun.gave_up is None:
         return AutoArchiveState(store=goes_to, proven=True)
     if begun.proven or begun.gave_up is not None:
         return begun  # keep the saved store, so that a spec edit that is soon reverted moves nothing
-    if not look.failing:  # having nothing to store is not a failure
+    if not facts.failing:  # having nothing to store is not a failure
         return replace(begun, failing_since=None)
-    begun = replace(begun, failing_since=begun.failing_since or look.now)
+    begun = replace(begun, failing_since=begun.failing_since or facts.now)
     assert begun.failing_since is not None
-    if look.now - begun.failing_since < TRIAL and not look.pressure:
+    if facts.now - begun.failing_since < TRIAL and not facts.pressure:
         return begun
-    return replace(begun, gave_up=look.now, why=look.problem)
+    return replace(begun, gave_up=facts.now, why=facts.problem)

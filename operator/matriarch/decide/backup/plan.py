@@ -205,13 +205,13 @@ def _running(facts: BackupFacts) -> BackupPlan:
 
 
 def _complete(result: Result) -> Verdict:
-    said = "The backup is complete: its manifest is in the store."
+    message = "The backup is complete: its manifest is in the store."
     if result.suspect:
-        said = (
+        message = (
             f"The backup is complete but Suspect: {result.suspect} pages fail their checksum. It is kept but "
             "does not count as good. Check the source instance's disk, then take another backup."
         )
-    return Verdict(Readiness.READY, "Suspect" if result.suspect else "Complete", said)
+    return Verdict(Readiness.READY, "Suspect" if result.suspect else "Complete", message)
 
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:

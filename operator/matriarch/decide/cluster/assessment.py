@@ -27,7 +27,7 @@ STREAMS_WITHIN = timedelta(minutes=1)
 
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
     """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
-    lease, wish = facts.lease, facts.wish
+    lease, desired = facts.lease, facts.wish
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
     if lease is None or not (lease.opened or facts.follows or forced or promoted):
@@ -45,7 +45,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if facts.closed_for:
         message = f"Clients are refused while {facts.closed_for} replaces the data."
         return Verdict(Readiness.WORKING, "Restoring", message)
-    left = [i.name for i in facts.instances if i.name not in wish.instances and (i.pod or i.claim)]
+    left = [i.name for i in facts.instances if i.name not in desired.instances and (i.pod or i.claim)]
     keeping = [
         i.name for i in facts.instances if i.name in left and i.pod and terminating_pvcs.keeps_replaced(lease, i)
     ]
@@ -64,17 +64,17 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
         return Verdict(Readiness.WORKING, "Scaling", message)
     if left:
         return Verdict(Readiness.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
-    behind = [i for i in facts.instances if i.name in wish.instances and not is_instance_ready(i)]
+    behind = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
     if behind:
-        said = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
-        return Verdict(Readiness.WORKING, "InstancesNotReady", said)
+        details = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
+        return Verdict(Readiness.WORKING, "InstancesNotReady", details)
     unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
     if unaware:
         message = f"Waiting for {', '.join(unaware)} to apply the configuration."
         return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
     if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
-        said = f"{facts.holder} follows {wish.source}, {_replicas(facts)}."
-        return Verdict(Readiness.READY, "AllInstancesReady", said)
+        details = f"{facts.holder} follows {desired.source}, {_replicas(facts)}."
+        return Verdict(Readiness.READY, "AllInstancesReady", details)
     if short := describe_unready_poolers(facts):
         return Verdict(Readiness.WORKING, "PoolerNotReady", short)
     return Verdict(Readiness.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
@@ -105,9 +105,9 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
     if claim is not None and (
         claim.requested < facts.wish.storage or (claim.capacity or claim.requested) < claim.requested
     ):
-        said = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
+        detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
         return Verdict(
-            Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{said}"
+            Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}"
         )
     message = (
         f"The volume of {holder.name} is full{free_space_note(holder)} and no replica has enough free space to take "
@@ -134,14 +134,14 @@ def free_space_note(i: Instance) -> str:
 
 def describe_unready_poolers(facts: ClusterSnapshot) -> str:
     """Return a message about poolers that lack ready Pods, or an empty string if none does."""
-    said = []
+    messages = []
     for name in facts.wish.poolers:
         found = next((p for p in facts.poolers if p.name == name), None)
         if found is None:
-            said.append(f"{name} is being created")
+            messages.append(f"{name} is being created")
         elif min(found.ready, found.current) < found.wanted:
-            said.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready")
-    return "; ".join(said)
+            messages.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready")
+    return "; ".join(messages)
 
 
 def _replicas(facts: ClusterSnapshot) -> str:
@@ -179,8 +179,8 @@ def _time(at: datetime) -> str:
 
 
 def _creating(facts: ClusterSnapshot) -> str:
-    said = [f"{i.name}: {describe(i)}" for i in facts.instances if not is_instance_ready(i)]
-    return "; ".join(said) or "Waiting for the first primary to accept clients."
+    messages = [f"{i.name}: {describe(i)}" for i in facts.instances if not is_instance_ready(i)]
+    return "; ".join(messages) or "Waiting for the first primary to accept clients."
 
 
 def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
@@ -287,8 +287,10 @@ def _by_force(facts: ClusterSnapshot) -> str:
 
 def _said(facts: ClusterSnapshot) -> str:
     """Return the replicas' own reasons for not electing a primary, or an empty string if they report none."""
-    said = [f"{i.name} reports: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal]
-    return " " + " ".join(said) if said else ""
+    messages = [
+        f"{i.name} reports: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal
+    ]
+    return " " + " ".join(messages) if messages else ""
 
 
 def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
@@ -308,11 +310,11 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
     if not facts.serving or i.name not in facts.wish.instances or facts.stream_of(i.name) is not None:
         return ""
     if i.agent is not None and i.agent.starved_since is not None:
-        look = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"
+        advice = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"
         since = _time(i.agent.starved_since)
         return (
             f"{i.name} has not streamed from {facts.holder} since {since}, although both are running: "
-            f"{i.agent.reason or look}"
+            f"{i.agent.reason or advice}"
         )
     if i.agent is not None or (i.pod is not None and i.pod.ready):
         return ""

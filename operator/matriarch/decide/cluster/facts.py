@@ -311,10 +311,10 @@ class ClusterSnapshot:
 
         None of those has all the data, so a leaving instance may be the only other copy that is nearly complete.
         """
-        lease, wish = self.lease, self.wish
+        lease, desired = self.lease, self.wish
         if lease is None or lease.epoch == 0 or lease.mode != "alone":
             return False
-        return bool(set(wish.instances) - set(wish.nonvoting) - {self.holder})
+        return bool(set(desired.instances) - set(desired.nonvoting) - {self.holder})
 
     @property
     def serving(self) -> bool:

@@ -79,11 +79,11 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
         return True
 
     actions = tuple(a for a in plan.actions if possible(a))
-    said, verdict = _sentence(facts, "the cluster runs with objects missing"), plan.verdict
+    message, verdict = _sentence(facts, "the cluster runs with objects missing"), plan.verdict
     if verdict.standing is Readiness.READY or verdict.reason in WAITING:
-        verdict = Verdict(Readiness.STALLED, "NameTaken", said)
+        verdict = Verdict(Readiness.STALLED, "NameTaken", message)
     else:
-        verdict = replace(verdict, message=f"{verdict.message} {said}")
+        verdict = replace(verdict, message=f"{verdict.message} {message}")
     return replace(
         plan, actions=actions, verdict=verdict, requeue=plan.requeue if actions else facts.wish.health_interval
     )

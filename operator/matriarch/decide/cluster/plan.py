@@ -58,11 +58,11 @@ def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
-        said = f"{wrong} Until that is corrected, the cluster runs with its previous spec."
-        verdict = Verdict(Readiness.STALLED, "InvalidSpec", said)
+        problem = f"{wrong} Until that is corrected, the cluster runs with its previous spec."
+        verdict = Verdict(Readiness.STALLED, "InvalidSpec", problem)
         if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
             # The plan's own verdict is more urgent.
-            verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {said}")
+            verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {problem}")
     return plan if verdict is None else replace(plan, verdict=verdict)
 
 
@@ -260,8 +260,8 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
     standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
     pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
-    told = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
-    return Plan(tuple(told), Verdict(standing, reason, message), facts.memory, SOON)
+    steps = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
+    return Plan(tuple(steps), Verdict(standing, reason, message), facts.memory, SOON)
 
 
 def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
@@ -297,11 +297,11 @@ def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
     return Plan((FinishErasure(),), verdict, memory, 0.1)
 
 
-def bootstrap(wish: DesiredCluster) -> str:
+def bootstrap(desired: DesiredCluster) -> str:
     """Return the instance that may run initdb. This is `spec.primary` if that names one of the instances."""
-    if wish.primary is not None and wish.primary in wish.instances:
-        return wish.primary
-    return next((i for i in wish.instances if i not in wish.nonvoting), wish.instances[0])
+    if desired.primary is not None and desired.primary in desired.instances:
+        return desired.primary
+    return next((i for i in desired.instances if i not in desired.nonvoting), desired.instances[0])
 
 
 def _children(facts: ClusterSnapshot) -> list[Action]:
@@ -312,14 +312,14 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
     if facts.passwords_changed:
         actions.append(KeepPasswords())
     for secret in facts.passwords:
-        told = None
+        event = None
         if secret in facts.kept_passwords:
             message = f"Secret {secret} or its password was deleted; it was restored with the same password."
-            told = Announce("PasswordRestored", message)
+            event = Announce("PasswordRestored", message)
         elif facts.lease is not None and facts.lease.epoch > 0:
             message = f"Secret {secret} had no password; a new one was generated, and clients must read it again."
-            told = Announce("PasswordMade", message, warning=True)
-        actions.append(MakePassword(secret, told))
+            event = Announce("PasswordMade", message, warning=True)
+        actions.append(MakePassword(secret, event))
     held = (
         {p.name for p in facts.poolers} if upgrade.awaits_turn(facts) else set()
     )  # applying would replace their Pods too

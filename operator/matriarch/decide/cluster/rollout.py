@@ -150,8 +150,8 @@ def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdi
         return (), None
     actions, verdict = _next(facts, mine, due, now)
     if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.has_terminating_pvc(i)]):
-        said = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
-        verdict = replace(verdict, message=said)
+        message = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
+        verdict = replace(verdict, message=message)
     return actions, terminating_pvcs.verdict(facts) or verdict
 
 

@@ -50,8 +50,8 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
             # request.
             memory = replace(memory, primary_handled=seen.to)
     if facts.holder is not None and facts.holder != memory.holder:
-        wished = running is not None and running.state == "running" and running.to == facts.holder
-        failed_over = now if memory.holder is not None and not wished else memory.failed_over
+        requested = running is not None and running.state == "running" and running.to == facts.holder
+        failed_over = now if memory.holder is not None and not requested else memory.failed_over
         memory = replace(memory, holder=facts.holder, failed_over=failed_over)
     wanted = facts.wish.primary
     if wanted != memory.primary_handled and (wanted is None or wanted == facts.holder):
@@ -62,17 +62,19 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
 
 
 def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Switchover:
-    heir = facts.get(running.to)
-    waits = heir is not None and heir.agent is not None and bool(heir.agent.outdated)  # it held the Lease all along
+    target = facts.get(running.to)
+    waits = (
+        target is not None and target.agent is not None and bool(target.agent.outdated)
+    )  # it held the Lease all along
     if facts.holder == running.to and facts.returned is None and not waits:
         return replace(running, state="done", finished=now, message=f"{running.to} is primary.")
     holder = facts.get(facts.holder) if facts.holder else None
-    told = holder.agent.switchover if holder is not None and holder.agent is not None else None
-    ended = told is not None and told[0] == running.to and told[1] != "running" and facts.serving
-    if told is not None and ended and (told[1] == "aborted" or now - running.started >= RECLAIMED):
-        message = told[2] or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
+    report = holder.agent.switchover if holder is not None and holder.agent is not None else None
+    ended = report is not None and report[0] == running.to and report[1] != "running" and facts.serving
+    if report is not None and ended and (report[1] == "aborted" or now - running.started >= RECLAIMED):
+        message = report[2] or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
         return replace(running, state="aborted", finished=now, message=message)
-    limit = BUSY if told is not None and told[:2] == (running.to, "running") else GIVE_UP
+    limit = BUSY if report is not None and report[:2] == (running.to, "running") else GIVE_UP
     if now - running.started >= limit:
         message = f"The primary did not change within {limit.seconds} s; the Lease still names {facts.holder}."
         return replace(running, state="aborted", finished=now, message=message)

@@ -12,15 +12,15 @@ _CLASS = "must support resize"
 """Part of the API server's error if the storage class is the cause. Other causes are quotas, policies and RBAC."""
 
 
-def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, said: str) -> Verdict:
+def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, refusal: str) -> Verdict:
     """Return `verdict`, amended because the expansion of the volume of `instance` was refused.
 
     Any other problem is reported first.
     """
     asked = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
-    why = said.rstrip(".")
+    why = refusal.rstrip(".")
     ways = "correct that"
-    if _CLASS in said:
+    if _CLASS in refusal:
         why = (
             f"storage class {storage_class or 'of this PVC'} does not allow volume expansion, or did not "
             "provision this volume"

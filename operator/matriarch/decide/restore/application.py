@@ -80,7 +80,7 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
         return check_agent_versions(facts)
     holder = facts.hold.instance if facts.hold is not None else ""
     found = facts.doors.get(holder)
-    waits = tuple(i for i, door in sorted(facts.doors.items()) if door.told != facts.uid)
+    waits = tuple(i for i, access in sorted(facts.doors.items()) if access.told != facts.uid)
     if not waits and (found is None or found.closed_by != facts.uid):
         waits = (holder or facts.target_name,)
     if not waits:

@@ -208,8 +208,8 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
         waits = f" {job.waiting}" if job.waiting else ""
         return False, "TimedOut", f"Job {job.name} exceeded its deadline and was stopped.{waits}"
     if job.out_of_memory:
-        said = "more memory than its limit: set a larger spec.drill.resources.limits.memory"
-        return False, "OutOfMemory", f"Job {job.name} was killed because it needed {said}."
+        advice = "more memory than its limit: set a larger spec.drill.resources.limits.memory"
+        return False, "OutOfMemory", f"Job {job.name} was killed because it needed {advice}."
     if result is not None and not result.ok:
         return False, result.reason, result.message
     return False, "JobFailed", f"Job {job.name} failed ({job.reason}) and left no result: see its Pods' Events."

@@ -107,9 +107,9 @@ def check_free_space(facts: RestoreFacts) -> RestorePlan | None:
     return failed(facts, Step.VERIFY, "NoRoom", message)
 
 
-def _too_full(facts: RestoreFacts, hold: HoldFacts, room: int, needed: int) -> str:
+def _too_full(facts: RestoreFacts, hold: HoldFacts, free_bytes: int, needed: int) -> str:
     return (
-        f"The volume of {hold.instance} has {_mib(room)} MiB free, but the backup needs {_mib(needed)} MiB in "
+        f"The volume of {hold.instance} has {_mib(free_bytes)} MiB free, but the backup needs {_mib(needed)} MiB in "
         "addition to the current data, which is kept. Raise spec.storage.size and create a new Restore, or "
         f"restore into a new cluster. {unchanged(facts)}"
     )

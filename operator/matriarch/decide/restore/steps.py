@@ -77,8 +77,8 @@ def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, rep
     if job.waiting:
         working = Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
     elif work.result is not None:
-        said = work.result.message or work.result.reason
-        working = Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {said}")
+        text = work.result.message or work.result.reason
+        working = Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {text}")
     return in_progress(facts, step, working, jobs_made=work.made, job_noted=True)
 
 

@@ -19,10 +19,10 @@ async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: 
     Raises Corrupt (VerificationFailed) if it fails. The message names `what` and quotes the start of the output.
     """
     child = Subprocess(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
-    said = bytearray()
+    output = bytearray()
 
     def work() -> int:
-        child.copy_out(lambda text: said.extend(text[: _SAID - len(said)]), stop.check, may_be_silent=True)
+        child.copy_out(lambda text: output.extend(text[: _SAID - len(output)]), stop.check, may_be_silent=True)
         return child.wait(stop)
 
     try:
@@ -30,5 +30,5 @@ async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: 
     finally:
         await asyncio.to_thread(child.kill)
     if code != 0:
-        text = " ".join(said.decode(errors="replace").split())[:400] or child.complaint
+        text = " ".join(output.decode(errors="replace").split())[:400] or child.complaint
         raise Corrupt(f"pg_amcheck failed on {what}: {text}", reason=Reason.VERIFICATION_FAILED)

@@ -165,20 +165,20 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
 
 async def omission_warnings(server: Server, session: Session) -> list[str]:
     """Return warnings about apparent application data that a backup of all databases omits."""
-    said = []
+    warnings = []
     if closed := await _closed(session):
-        said.append(f"Databases that allow no connections are not in the backup: {_format_names(closed)}.")
+        warnings.append(f"Databases that allow no connections are not in the backup: {_format_names(closed)}.")
     if tables := await _maintenance_tables(server):
-        said.append(
+        warnings.append(
             f"Tables in the database postgres are not in the backup: {_format_names(tables)}. "
             "Move them to another database."
         )
-    return said
+    return warnings
 
 
 async def privilege_warnings(server: Server, names: Iterable[str]) -> list[str]:
     """Return a warning for each database with objects that pg_dump dumps only for a superuser."""
-    said = []
+    warnings = []
     for name in names:
         try:
             lacks = await _hidden(server, name)
@@ -187,11 +187,11 @@ async def privilege_warnings(server: Server, names: Iterable[str]) -> list[str]:
         if lacks is None:
             return []
         if lacks:
-            said.append(
+            warnings.append(
                 f"The backup of {name} omits {' and '.join(lacks)}: pg_dump dumps them only for superusers. "
                 "Recreate them after a restore."
             )
-    return said
+    return warnings
 
 
 async def _hidden(server: Server, name: str) -> list[str] | None:

@@ -88,19 +88,19 @@ class Subprocess:
                     fcntl.fcntl(pipe.fileno(), _F_SETPIPE_SZ, _PIPE)
 
     def copy_out(
-        self, write: Callable[[memoryview], None], look: Callable[[], None], *, may_be_silent: bool = False
+        self, write: Callable[[memoryview], None], check_abort: Callable[[], None], *, may_be_silent: bool = False
     ) -> None:
         """Pass the tool's stdout to `write` in chunks, until end of file.
 
-        `look` is called before each chunk, and twice a second while there is no output. It can raise to abort the copy.
-        `may_be_silent` disables the STALL timeout.
+        `check_abort` is called before each chunk, and twice a second while there is no output. It can raise to
+        abort the copy. `may_be_silent` disables the STALL timeout.
         """
         assert self._process.stdout is not None
         fd = self._process.stdout.fileno()
         buffer = bytearray(_PIPE)
         view = memoryview(buffer)
         while True:
-            self._wait(fd, look, select.POLLIN, limit=None if may_be_silent else STALL)
+            self._wait(fd, check_abort, select.POLLIN, limit=None if may_be_silent else STALL)
             _gather(fd)
             count = os.readv(fd, [buffer])
             if count == 0:
@@ -166,18 +166,18 @@ class Subprocess:
         errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL)\b", line)]
         return " ".join(errors[:3] or lines[-1:])[:600] or "no output"
 
-    def _wait(self, fd: int, look: Callable[[], None], event: int, *, limit: float | None) -> None:
+    def _wait(self, fd: int, check_abort: Callable[[], None], event: int, *, limit: float | None) -> None:
         began = time.monotonic()
         poll = select.poll()
         poll.register(fd, event)
         while not poll.poll(500):
-            look()
+            check_abort()
             if limit is not None and time.monotonic() - began > limit:
                 raise Unavailable(
                     f"{self.tool} made no progress for {limit:.0f} s; check the server and its locks.",
                     reason=Reason.SOURCE_CHANGED,
                 )
-        look()
+        check_abort()
 
     def _read_errors(self, pipe: IO[bytes]) -> None:
         quoted = False

@@ -111,10 +111,12 @@ def clock_warnings(store: Store) -> list[str]:
     apart = abs(store.now() - datetime.now(UTC))
     if apart <= CLOCK_WARNED:
         return []
-    said = f"The clock of this machine differs by {apart // timedelta(minutes=1)} minutes from that of {store.address}"
+    message = (
+        f"The clock of this machine differs by {apart // timedelta(minutes=1)} minutes from that of {store.address}"
+    )
     if apart > CLOCK_REFUSED:
-        raise Refused(f"{said}; synchronize the clock.", reason=Reason.CLOCK_SKEWED)
-    return [f"{said}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
+        raise Refused(f"{message}; synchronize the clock.", reason=Reason.CLOCK_SKEWED)
+    return [f"{message}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
 
 
 def read_head(store: Store, key: str, size: int) -> bytes:

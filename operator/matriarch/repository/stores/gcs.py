@@ -140,7 +140,7 @@ class Gcs:
                         )
                 if len(data) != size:
                     raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
-                if (told := stored_crc(answer)) is not None and told != Crc.of(bytes(data)):
+                if (expected_crc := stored_crc(answer)) is not None and expected_crc != Crc.of(bytes(data)):
                     raise ConnectionError("the data was corrupted in transit")
                 return bytes(data)
 
@@ -153,7 +153,7 @@ class Gcs:
 
     def _pieces(self, key: str) -> Iterator[bytes]:
         done, total, generation = 0, -1, ""
-        crc, told = Crc(), None
+        crc, expected_crc = Crc(), None
         failing_since = 0.0
         while total < 0 or done < total:
             try:
@@ -163,7 +163,7 @@ class Gcs:
                     if generation not in ("", found):
                         raise self._replaced(key)
                     generation, total = found, done + length(answer)
-                    told = told or stored_crc(answer)
+                    expected_crc = expected_crc or stored_crc(answer)
                     for piece in answer.iter_content(_PIECE):
                         done += len(piece)
                         crc.update(piece)
@@ -187,7 +187,7 @@ class Gcs:
                 if time.monotonic() - failing_since > self._outage:
                     raise explained from error
                 self._stop.sleep(1.0)
-        if told is not None and told != crc.value():
+        if expected_crc is not None and expected_crc != crc.value():
             raise unavailable(self.address, f"{key} was corrupted in transit")
 
     def _replaced(self, key: str) -> Corrupt:
@@ -323,9 +323,13 @@ class Gcs:
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
         """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
         limit = self._outage if outage is None else outage
-        told = partial(explain, where=self.address)
+        explain_error = partial(explain, where=self.address)
         return with_retries(
-            once, told, settled=(ObjectExists, Corrupt, UploadSessionExpired, Refused), limit=limit, stop=self._stop
+            once,
+            explain_error,
+            settled=(ObjectExists, Corrupt, UploadSessionExpired, Refused),
+            limit=limit,
+            stop=self._stop,
         )
 
 

@@ -299,8 +299,8 @@ class S3:
     def _call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
         """Retry for the length of an outage. botocore's own retries last only seconds."""
         limit = self._outage if outage is None else outage
-        told = partial(explain, where=self.address)
-        return with_retries(once, told, settled=(ObjectExists, Corrupt), limit=limit, stop=self._stop)
+        explain_error = partial(explain, where=self.address)
+        return with_retries(once, explain_error, settled=(ObjectExists, Corrupt), limit=limit, stop=self._stop)
 
 
 def _client(spec: S3Store, connections: int) -> S3Client:

@@ -130,22 +130,22 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
             plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
             request.tracker.step("Reading", bytes_total=plan.size)
-            crew = PackWorkers(request, sealing, begun, session.is_closed)
-            data = await in_thread(lambda: crew.read(packs(plan.whole)))
-            pages = await in_thread(lambda: crew.read(split_into_packs(plan.deltas)))
+            workers = PackWorkers(request, sealing, begun, session.is_closed)
+            data = await in_thread(lambda: workers.read(packs(plan.whole)))
+            pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas)))
             request.tracker.step("Completing")
             # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
             # ends.
             control = await asyncio.to_thread(read_control, request.pgdata)
             ended = await end(session, begun, request.pgdata)
             databases = await describe_largest(session, begun.facts, format_lsn(ended.stop_lsn))
-            told = await summaries_before(session, begun, request.pgdata)
+            summaries = await summaries_before(session, begun, request.pgdata)
             needed = wal.segments(begun.facts.timeline, begun.start_lsn, ended.stop_lsn, begun.segment_size)
             system = begun.facts.system_identifier
             history = await in_thread(lambda: wal.history(request.pgdata, begun.facts.timeline))
             segments = await in_thread(lambda: wal.find(request.pgdata, needed, system, begun.segment_size))
-            logs = await in_thread(lambda: crew.read(packs([*history, *segments])))
-            last = await in_thread(lambda: crew.write({CONTROL: control, "backup_label": ended.label.encode()}))
+            logs = await in_thread(lambda: workers.read(packs([*history, *segments])))
+            last = await in_thread(lambda: workers.write({CONTROL: control, "backup_label": ended.label.encode()}))
             if sum(p.piece.size for p in logs.parts) != sum(f.size for f in (*history, *segments)):
                 raise Unavailable(
                     "WAL that the backup needs was removed while it was being read.", reason=Reason.SOURCE_CHANGED
@@ -153,7 +153,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             contents = _contents(name, tree, plan, (data, pages, logs, last), ended.stop_lsn)
             if of_it is not None:
                 of_it = replace(of_it, whole_size=contents.whole_size)
-            stored_map = await in_thread(lambda: crew.write_map(contents))
+            stored_map = await in_thread(lambda: workers.write_map(contents))
             files = (*(f.path.rpartition("/")[2] for f in history), *needed)
             read = (data, pages)
             body = _body(
@@ -171,7 +171,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
                     [request.key] if request.key else [],
                     lambda b: _all_objects_exist(request.store, b) and _has_parent(request.store, base),
                     next_xid=ended.next_xid,
-                    summaries=told,
+                    summaries=summaries,
                 )
             )
 

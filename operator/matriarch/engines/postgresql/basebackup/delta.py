@@ -126,15 +126,15 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
 def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
     """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
     held: list[FileRange] = []
-    room = limit // PAGE
+    remaining = limit // PAGE
     for delta in deltas:
         pages = delta.pages
         while len(pages):
-            some, pages = pages[:room], pages[room:]
+            some, pages = pages[:remaining], pages[remaining:]
             held.append(FileRange(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
-            room -= len(some)
-            if not room:
+            remaining -= len(some)
+            if not remaining:
                 yield tuple(held)
-                held, room = [], limit // PAGE
+                held, remaining = [], limit // PAGE
     if held:
         yield tuple(held)

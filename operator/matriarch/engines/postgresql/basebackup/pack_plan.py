@@ -45,22 +45,22 @@ def packs(files: Iterable[DataFile], limit: int = PACK) -> Iterator[tuple[FileRa
     `limit` must be a multiple of the page size, so that no page is split.
     """
     held: list[FileRange] = []
-    room = limit
+    remaining = limit
     for file in files:
         if file.size <= limit:
-            if file.size > room:
+            if file.size > remaining:
                 yield tuple(held)
-                held, room = [], limit
+                held, remaining = [], limit
             held.append(FileRange(file, 0, None))
-            room -= file.size
+            remaining -= file.size
             continue
         if held:
             yield tuple(held)
-            held, room = [], limit
+            held, remaining = [], limit
         whole = file.size // limit * limit
         for offset in range(0, whole, limit):
             yield (FileRange(file, offset, limit),)
         if file.size > whole:
-            held, room = [FileRange(file, whole, file.size - whole)], limit - (file.size - whole)
+            held, remaining = [FileRange(file, whole, file.size - whole)], limit - (file.size - whole)
     if held:
         yield tuple(held)

@@ -144,8 +144,8 @@ class PackReader:
             while left:
                 if self._fill == FRAME:
                     self._flush(sink)
-                room = self._frame[self._fill : self._fill + min(left, FRAME - self._fill)]
-                count = os.preadv(fd, [room], position)
+                buffer = self._frame[self._fill : self._fill + min(left, FRAME - self._fill)]
+                count = os.preadv(fd, [buffer], position)
                 if not count:
                     return total  # The file was truncated.
                 block = first + position // PAGE if part is not None and position % PAGE == 0 else -1

@@ -76,8 +76,10 @@ async def find_base(
     with translate_errors():
         reached = begun.start_lsn
         if begun.facts.role == "standby":
-            said = await retry_on_conflict(lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text"))
-            reached = max(reached, parse_lsn(str(said)))
+            replayed = await retry_on_conflict(
+                lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text")
+            )
+            reached = max(reached, parse_lsn(str(replayed)))
     line = await asyncio.to_thread(_read_timeline_history, pgdata, begun.facts.timeline)
     if isinstance(line, FullBackup):
         return line
@@ -134,17 +136,17 @@ def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[Parent
     """Return the newest physical backups, newest first. Each one's whole chain is checked, but no data is read."""
     keys = tuple(keys)
     physical = [m for m in known.manifests if m.body.physical is not None]
-    looks = lineage.ChainInspector(store, known, keys)
-    return [_candidate(m, looks) for m in physical[:_MAX_CANDIDATES]]
+    inspector = lineage.ChainInspector(store, known, keys)
+    return [_candidate(m, inspector) for m in physical[:_MAX_CANDIDATES]]
 
 
-def _candidate(manifest: Manifest, looks: lineage.ChainInspector) -> ParentCandidate:
+def _candidate(manifest: Manifest, inspector: lineage.ChainInspector) -> ParentCandidate:
     body = manifest.body
     assert body.physical is not None
     own = body.physical.lineage
     try:
         start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
-        fault = looks.fault(body.id, strict=True)
+        fault = inspector.fault(body.id, strict=True)
     except ValueError:
         start, stop, fault = 0, 0, "its start or stop LSN is invalid"
     return ParentCandidate(
@@ -220,10 +222,10 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
         await asyncio.sleep(_EVERY)
 
 
-def _covered(told: Mapping[str, str]) -> dict[WalRange, str]:
+def _covered(summaries: Mapping[str, str]) -> dict[WalRange, str]:
     return {
         covered: digest
-        for name, digest in told.items()
+        for name, digest in summaries.items()
         if (covered := wal_summaries.parse_summary_name(name)) is not None
     }
 

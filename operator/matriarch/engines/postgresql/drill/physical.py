@@ -134,13 +134,13 @@ async def replay(
 
     Raises Corrupt (RestoreFailed, ObjectCorrupt), or Unavailable after a long store outage.
     """
-    said: list[FetchResult] = []
+    failures: list[FetchResult] = []
     server: asyncio.Server | None = None
     if way is not None:
         place.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
-        server = await serve(_socket(place), None, _fetcher(place, spec, keys, stop, said))
+        server = await serve(_socket(place), None, _fetcher(place, spec, keys, stop, failures))
     try:
-        await _started(place.start, said)
+        await _started(place.start, failures)
     finally:
         if server is not None:
             server.close()
@@ -154,21 +154,21 @@ async def replay(
     return found
 
 
-async def _started(start: Callable[[], Awaitable[None]], said: list[FetchResult]) -> None:
+async def _started(start: Callable[[], Awaitable[None]], failures: list[FetchResult]) -> None:
     try:
         await start()
     except Corrupt as error:
-        if not said:
+        if not failures:
             raise
         # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
-        message = f"The WAL archive could not be replayed: {said[-1].text}."
-        if not said[-1].reason:  # The store was unavailable for minutes, which is no evidence of damage.
+        message = f"The WAL archive could not be replayed: {failures[-1].text}."
+        if not failures[-1].reason:  # The store was unavailable for minutes, which is no evidence of damage.
             raise Unavailable(message, reason=Reason.STORE_UNAVAILABLE) from error
         raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
 
 
 def _fetcher(
-    place: TemporaryServer, spec: JobSpec, keys: tuple[Kek, ...], stop: StopFlag, said: list[FetchResult]
+    place: TemporaryServer, spec: JobSpec, keys: tuple[Kek, ...], stop: StopFlag, failures: list[FetchResult]
 ) -> Fetcher:
     config = ArchiveConfig(
         cluster=spec.cluster,  # Unused, because nothing is archived.
@@ -187,7 +187,7 @@ def _fetcher(
         Path(config.spool),
         prefetch=config.prefetch,
     )
-    listening.said = said
+    listening.said = failures
     return listening
 
 

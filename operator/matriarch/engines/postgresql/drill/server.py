@@ -165,7 +165,7 @@ class TemporaryServer:
         except OSError as error:
             raise Refused(f"Cannot start {name} ({error.strerror}).", reason=Reason.VERSION_UNSUPPORTED) from None
         try:
-            said, complaint = process.communicate(timeout=_TOOL_WITHIN)
+            output, complaint = process.communicate(timeout=_TOOL_WITHIN)
         except subprocess.TimeoutExpired:
             _end_group(process)
             process.communicate()
@@ -175,9 +175,9 @@ class TemporaryServer:
         finally:
             self._working = None
         if process.returncode != 0:
-            text = " ".join((complaint or said).split())[-300:]
+            text = " ".join((complaint or output).split())[-300:]
             raise Unavailable(f"{name} failed on the temporary server: {text}", reason=Reason.TARGET_UNAVAILABLE)
-        return said
+        return output
 
 
 def _end_group(process: subprocess.Popen[str]) -> None:

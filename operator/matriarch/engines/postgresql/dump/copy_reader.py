@@ -65,12 +65,12 @@ class CopyReader:
         self._session: Session | None = None
         self.ended = False
 
-    async def begin(self, look: Callable[[], None]) -> None:
-        """Connect, import the snapshot and lock the tables. `look` is called periodically and can raise to abort.
+    async def begin(self, check_abort: Callable[[], None]) -> None:
+        """Connect, import the snapshot and lock the tables. `check_abort` is called periodically and can raise.
 
         Raises Unavailable, Refused (see Server.connect) or asyncpg.PostgresError.
         """
-        await await_with_check(self._begin(), look)
+        await await_with_check(self._begin(), check_abort)
 
     async def _begin(self) -> None:
         self._session = session = await self._server.connect(self._database, name=self._label)
@@ -93,12 +93,12 @@ class CopyReader:
             self._session.terminate()
 
 
-async def await_with_check(work: Awaitable[T], look: Callable[[], None]) -> T:
-    """Await `work` and return its result. `look` is called periodically and can raise to cancel it."""
+async def await_with_check(work: Awaitable[T], check_abort: Callable[[], None]) -> T:
+    """Await `work` and return its result. `check_abort` is called periodically and can raise to cancel it."""
     task = asyncio.ensure_future(work)
     try:
         while not (await asyncio.wait((task,), timeout=_LOOK))[0]:
-            look()
+            check_abort()
         return task.result()
     finally:
         if not task.done():
@@ -107,7 +107,11 @@ async def await_with_check(work: Awaitable[T], look: Callable[[], None]) -> T:
 
 
 async def copy(
-    session: Session, statement: str, rows: RowChecksum, take: Callable[[memoryview], None], look: Callable[[], None]
+    session: Session,
+    statement: str,
+    rows: RowChecksum,
+    take: Callable[[memoryview], None],
+    check_abort: Callable[[], None],
 ) -> int:
     """Run one COPY TO STDOUT, pass its text to `take` in chunks, update `rows`, and return the size in bytes.
 
@@ -121,7 +125,7 @@ async def copy(
     reader = _Reader(rows, take)
 
     def alive() -> None:
-        look()
+        check_abort()
         if time.monotonic() - reader.heard > STALL:
             raise Unavailable(
                 f"The server sent no rows for {STALL:.0f} s; check the server and its locks.",

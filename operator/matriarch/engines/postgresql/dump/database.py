@@ -124,10 +124,10 @@ async def _dump(
     tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
     if views := await databases.find_foreign_matviews(session):
         warn(databases.empty_views_warning(name, views))
-    if said := await extensions.skipped_tables_warning(session, name):
-        warn(said)
-    for said in extensions.unrestorable_warnings(name, installed):
-        warn(said)
+    if warning := await extensions.skipped_tables_warning(session, name):
+        warn(warning)
+    for warning in extensions.unrestorable_warnings(name, installed):
+        warn(warning)
     await fingerprint.lock_tables(session, wanted)
     first = await fingerprint.read_sequences(session)
 
@@ -149,7 +149,7 @@ async def _dump(
         seen = len(text.sums) + (aside.tables if aside is not None else 0)
         tracker.tables_done = min(done_before + seen, tracker.tables_total or 0)
 
-    def look_at(piece: bytes | memoryview) -> None:
+    def inspect_chunk(piece: bytes | memoryview) -> None:
         piece = bytes(piece)  # Copy once for both consumers.
         if aside is not None:
             aside.update(piece)
@@ -157,7 +157,7 @@ async def _dump(
 
     most = None if parts is None else TABLES
     apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None else []
-    source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(look_at, take)
+    source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(inspect_chunk, take)
     text = (
         SqlDump(source, apart, sink, stop)
         if parts is None

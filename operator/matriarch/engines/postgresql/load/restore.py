@@ -309,8 +309,8 @@ async def _compare(
 ) -> None:
     session = await server.connect(place.temporary, name="matriarch restore")
     try:
-        if said := await databases.analyze(session, database.name):
-            tracker.warnings.append(said)
+        if warning := await databases.analyze(session, database.name):
+            tracker.warnings.append(warning)
         done = tracker.tables_done
         known = await measure(session, server, place.temporary, database.tables, jobs, stop, tracker)
         tracker.tables_done = done

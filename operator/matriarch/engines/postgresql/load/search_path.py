@@ -106,9 +106,9 @@ def combine_search_paths(properties: Properties, of_role: str | None, of_all: st
 
     `of_role` is the owner's setting for all databases, and `of_all` is the server-wide setting.
     """
-    said = {s.role: s.value for s in properties.settings if s.name.lower() == "search_path"}
+    by_role = {s.role: s.value for s in properties.settings if s.name.lower() == "search_path"}
     # Append the lower-priority paths too, because another role with another path may have written the rows.
-    paths = ("pg_catalog", said.get(properties.owner), of_role, said.get(None), of_all, _DEFAULT)
+    paths = ("pg_catalog", by_role.get(properties.owner), of_role, by_role.get(None), of_all, _DEFAULT)
     return ", ".join(dict.fromkeys(p for p in paths if p)).replace('"$user"', quote(properties.owner))
 
 

@@ -49,11 +49,11 @@ _UNFINISHED = rf"^{TEMPORARY}[0-9a-f]{{10}}_[0-9]+$"
 def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
     """Return the temporary name and the name for the replaced database. They are the same in every attempt."""
     short = hashlib.sha256(restore_id.encode()).hexdigest()[:10]
-    room = 63 - len(BEFORE) - len(short)
+    max_length = 63 - len(BEFORE) - len(short)
     kept, own = name, short
     # Hash the name to distinguish truncated names. Shorter names keep the form that older releases used.
-    if len(name.encode()) > room:
-        kept = name.encode()[:room].decode(errors="ignore")
+    if len(name.encode()) > max_length:
+        kept = name.encode()[:max_length].decode(errors="ignore")
         own = hashlib.sha256(f"{restore_id} {name}".encode()).hexdigest()[:10]
     return f"{TEMPORARY}{short}_{index}", f"{kept}{BEFORE}{own}"
 
@@ -206,10 +206,10 @@ async def _require_closed_gate(session: Session) -> None:
 
     The controller opens the gate when the Restore is deleted, even if this Job is still running on an unreachable node.
     """
-    door = await session.fetchval("SELECT pg_catalog.pg_read_file($1, 0, 64, true)", CLOSED)
-    if door is not None and door != "closed":  # Closed only temporarily, for example after a clock jump.
+    gate = await session.fetchval("SELECT pg_catalog.pg_read_file($1, 0, 64, true)", CLOSED)
+    if gate is not None and gate != "closed":  # Closed only temporarily, for example after a clock jump.
         raise Unavailable("The server has only just become the primary.", reason=Reason.TARGET_UNAVAILABLE)
-    if door is None:
+    if gate is None:
         raise Refused(
             "The server accepts client connections again, so this restore was abandoned and the clients' "
             "writes are kept. Create a new Restore.",

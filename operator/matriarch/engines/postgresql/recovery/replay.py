@@ -134,19 +134,19 @@ async def _replay(
     (run / "pg_hba.conf").write_text("local all all trust\n")  # The directory is private to this process.
     (run / "pg_ident.conf").write_text("")
     (run / "postgresql.conf").write_text("")
-    said: deque[str] = deque(maxlen=200)
+    log_lines: deque[str] = deque(maxlen=200)
     process = await asyncio.create_subprocess_exec(
         find_tool("postgres"), "-D", str(pgdata), *_settings(run, floors),
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C.UTF-8", "TZ": "UTC"},
         stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE,
         start_new_session=True,
     )  # fmt: skip
-    listening = asyncio.create_task(_listen(process, said))
+    listening = asyncio.create_task(_listen(process, log_lines))
     try:
         while not _is_ready(pgdata):
             if process.returncode is not None:
                 await listening
-                raise _error_from_log(said)
+                raise _error_from_log(log_lines)
             if (at := await asyncio.to_thread(_replaying, pgdata)) is not None:
                 tracker.bytes_done = max(tracker.bytes_done, min(at - begin, tracker.bytes_total or at))
             await asyncio.sleep(_LOOK)
@@ -164,7 +164,7 @@ async def _replay(
         await process.wait()
         await listening
     if process.returncode != 0:
-        raise _error_from_log(said)
+        raise _error_from_log(log_lines)
     return replayed
 
 
@@ -207,7 +207,7 @@ def _settings(run: Path, floors: Mapping[str, int]) -> list[str]:
     return [word for name, value in values.items() for word in ("-c", f"{name}={value}")]
 
 
-async def _listen(process: asyncio.subprocess.Process, said: deque[str]) -> None:
+async def _listen(process: asyncio.subprocess.Process, log_lines: deque[str]) -> None:
     assert process.stderr is not None
     while True:
         try:
@@ -217,7 +217,7 @@ async def _listen(process: asyncio.subprocess.Process, said: deque[str]) -> None
         if not line:
             return
         text = line.decode(errors="replace").rstrip()
-        said.append(text)
+        log_lines.append(text)
         log.info("postgres: %s", text)
 
 
@@ -280,16 +280,16 @@ def _end(pgdata: Path, last: datetime | None) -> Replayed:
     return Replayed(timeline, found[timeline][-1].lsn, last, found[timeline])
 
 
-def _error_from_log(said: deque[str]) -> MatriarchError:
-    text = "\n".join(said)
+def _error_from_log(log_lines: deque[str]) -> MatriarchError:
+    text = "\n".join(log_lines)
     if _NOT_REACHED in text:
         last = _LAST.findall(text)
         return NotReached(last[-1] if last else "")
     # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
     for why, reason in reversed(_NOT_GIVEN.findall(text)):
         if reason in _DAMAGED:
-            told = f"The WAL archive could not be replayed: {why} Choose an earlier target."
-            return Corrupt(told, reason=Reason.OBJECT_CORRUPT)
+            message = f"The WAL archive could not be replayed: {why} Choose an earlier target."
+            return Corrupt(message, reason=Reason.OBJECT_CORRUPT)
         if reason in _UNREADABLE:
             return Refused(f"The WAL archive could not be replayed: {why}", reason=reason)
     if _WITHIN_BACKUP in text:
@@ -298,8 +298,8 @@ def _error_from_log(said: deque[str]) -> MatriarchError:
             "earlier backup or a later target.",
             reason=Reason.TARGET_NOT_REACHED,
         )
-    wrong = [line for line in said if "FATAL:" in line or "PANIC:" in line]
-    word = " ".join((wrong or list(said) or ["no output"])[-1].split())[:300]
+    wrong = [line for line in log_lines if "FATAL:" in line or "PANIC:" in line]
+    word = " ".join((wrong or list(log_lines) or ["no output"])[-1].split())[:300]
     if "PANIC:" in text or "incorrect resource manager" in text or "is not a child of" in text:
         return Corrupt(f"PostgreSQL could not replay the WAL: {word}", reason=Reason.RESTORE_FAILED)
     return Unavailable(f"PostgreSQL exited before recovery completed: {word}", reason=Reason.TARGET_UNAVAILABLE)

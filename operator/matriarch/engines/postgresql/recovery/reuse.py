@@ -128,11 +128,11 @@ def copy_pack(
     old: ExistingDirectory,
     source: SourcePack,
     writer: Callable[[Piece, Destination], Writer],
-    look: Callable[[int], None],
+    on_read: Callable[[int], None],
 ) -> int | None:
     """Copy the needed pieces of a pack from `old`. Return the bytes copied, or None if the pack must be downloaded.
 
-    `look` receives the size of each chunk that is read, and can raise to abort the restore. Only errors in the new
+    `on_read` receives the size of each chunk that is read, and can raise to abort the restore. Only errors in the new
     directory raise OSError.
     """
     wanted = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
@@ -144,7 +144,7 @@ def copy_pack(
         if fd is None:
             return None
         try:
-            if not _take_piece(old, fd, piece, place, writer, buffer, look):
+            if not _take_piece(old, fd, piece, place, writer, buffer, on_read):
                 return None
         finally:
             os.close(fd)
@@ -159,7 +159,7 @@ def _take_piece(
     place: Destination,
     writer: Callable[[Piece, Destination], Writer],
     buffer: memoryview,
-    look: Callable[[int], None],
+    on_read: Callable[[int], None],
 ) -> bool:
     to, digest, good = writer(piece, place), hashlib.sha256(), False
     try:
@@ -167,7 +167,7 @@ def _take_piece(
             cloned = part.clone and old.clone(fd, to.fd, part.span)
             position = part.span.at
             for data in _read(to.fd if cloned else fd, part.span, buffer):
-                look(len(data))
+                on_read(len(data))
                 digest.update(data)
                 if not cloned:
                     to.write(data, position)

@@ -57,8 +57,8 @@ def renew(pgdata: Path, identifier: int) -> str:
         check=False,
     )
     if done.returncode != 0 or system_identifier(path.read_bytes()) != str(identifier):
-        said = " ".join((done.stderr or done.stdout).split())[:300]
+        output = " ".join((done.stderr or done.stdout).split())[:300]
         raise Corrupt(
-            f"Cannot set the system identifier of the recovered data directory: {said}", reason=Reason.RESTORE_FAILED
+            f"Cannot set the system identifier of the recovered data directory: {output}", reason=Reason.RESTORE_FAILED
         )
     return str(identifier)

@@ -120,13 +120,13 @@ def read_packs(
     def take(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
         read = 0
 
-        def look(size: int) -> None:
+        def on_read(size: int) -> None:
             nonlocal read
             stop.check()
             read += size
             tracker.add(size)
 
-        taken = reuse.copy_pack(old, source, write, look)
+        taken = reuse.copy_pack(old, source, write, on_read)
         # Count the whole pack as done, or undo its progress because the download will count it.
         tracker.count((source.pack.size if taken is not None else 0) - read)
         with lock:

@@ -85,13 +85,13 @@ class Archiver:
     def __init__(
         self,
         folder: WalDirectory,
-        open_vault: Callable[[int], WalRepository],
+        open_repository: Callable[[int], WalRepository],
         *,
         parallel: int = 4,
         leads: bool | None = None,
         patience: float = 45.0,
     ) -> None:
-        self._folder, self._open_vault = folder, open_vault
+        self._folder, self._open_vault = folder, open_repository
         self._parallel, self._patience = parallel, patience
         self.leads = leads
         self._vault: WalRepository | None = None
@@ -157,15 +157,15 @@ class Archiver:
 
         That segment will never be full, and a cluster that follows the archive needs the record in order to take over.
         """
-        segment, vault = parse(text), self._vault
-        if segment is None or segment.kind != "segment" or vault is None:
+        segment, repository = parse(text), self._vault
+        if segment is None or segment.kind != "segment" or repository is None:
             return ArchiveResponse("no", f"{text} cannot be archived now")
         last = WalName(f"{text}.partial", "partial")
 
         def store() -> None:
-            if not vault.has(last):
-                vault.claim()
-                vault.put(last, zero_after_record(segment, self._folder.read(segment), lsn))
+            if not repository.has(last):
+                repository.claim()
+                repository.put(last, zero_after_record(segment, self._folder.read(segment), lsn))
 
         try:
             await self._in_thread(store)
@@ -232,14 +232,14 @@ class Archiver:
         state.errors = {n: e for n, e in state.errors.items() if n in names}
 
     async def _adopt_histories(self) -> None:
-        vault, state = self._vault, self._state
-        assert vault is not None
+        repository, state = self._vault, self._state
+        assert repository is not None
         for timeline in wanted_histories(self._seen()):
             name = parse(history_file(timeline))
             assert name is not None
             if await self._in_thread(lambda n=timeline: self._folder.has_history(n)):  # type: ignore[misc]  # bound
                 state.extra.setdefault(name, time.time())
-            elif await self._in_thread(lambda n=name: vault.has(n)):  # type: ignore[misc]  # bound
+            elif await self._in_thread(lambda n=name: repository.has(n)):  # type: ignore[misc]  # bound
                 state.histories.add(timeline)
             else:
                 log.error("the history file of timeline %d is in neither pg_wal nor the archive", timeline)
@@ -268,18 +268,18 @@ class Archiver:
                 self._changed.notify_all()
 
     def _store(self, name: WalName) -> int:
-        vault = self._vault
-        assert vault is not None
+        repository = self._vault
+        assert repository is not None
         data = self._folder.read(name)
         self._folder.own_system()  # Check after the read, in case the data directory was replaced meanwhile.
         if self._folder.is_tombstone(name):
             return 0
-        if name.kind == "partial" and vault.has(name):
+        if name.kind == "partial" and repository.has(name):
             return 0  # The copy that a demotion stored has different padding, and one copy is enough.
         waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))
         if name.kind == "segment" and (left := self._folder.goes_on_in(name)) is not None:
             after, lsn = left
-            if vault.has(after):
+            if repository.has(after):
                 return 0
             if waited < NEVER_COMES or self._folder.identify(after) is not None:
                 raise Unavailable(
@@ -288,14 +288,14 @@ class Archiver:
             # The next timeline's segment was removed before archiving was enabled. Store this one as partial, or all
             # later WAL would wait for it until the volume is full.
             name, data = _up_to(name, data, lsn)
-            if vault.has(name):
+            if repository.has(name):
                 return 0
         if self.leads or waited > STORES_ITSELF:
             if not self._claimed:
-                vault.claim()
+                repository.claim()
                 self._claimed = True
-            return vault.put(name, data)
-        if not vault.confirm(name, data):
+            return repository.put(name, data)
+        if not repository.confirm(name, data):
             raise Unavailable(f"the primary has not archived {name} yet", reason=ArchiveReason.NOT_YET)
         return 0
 

@@ -150,17 +150,17 @@ def _read_mark(store: Store) -> Mark | None:
         return Mark(0, entry.modified)
 
 
-def apply_expiry(store: Store, looked: ArchiveSnapshot) -> ExpiryAction:
-    """Take the step that `looked` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
-    turn = looked.turn
+def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
+    """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
+    turn = snapshot.turn
     if turn.step is Step.UNMARK:
         store.delete(MARK)
     elif turn.step is Step.MARK:
-        store.put(MARK, canonical({"format": 1, "before": format_lsn(looked.plan.before)}))
+        store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
     elif turn.step is Step.DELETE:
         turn = replace(turn, gone=turn.gone[:AT_ONCE])
         where: dict[str, list[str]] = {}
-        for stored in looked.listing.files:
+        for stored in snapshot.listing.files:
             where.setdefault(stored.name.text, []).append(stored.key)
         for text in turn.gone:
             for key in where[text]:

@@ -52,7 +52,7 @@ class Fetcher:
 
     def __init__(
         self,
-        open_vault: Callable[[], WalRepository],
+        open_repository: Callable[[], WalRepository],
         own_system: Callable[[], object],
         spool: Path,
         *,
@@ -60,7 +60,7 @@ class Fetcher:
         parallel: int = 4,
         patience: float = PATIENCE,
     ) -> None:
-        self._open_vault, self._own_system, self._spool = open_vault, own_system, spool
+        self._open_vault, self._own_system, self._spool = open_repository, own_system, spool
         self._ahead = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
         self._vault: WalRepository | None = None

@@ -42,14 +42,14 @@ class ArchiveFollower(Fetcher):
 
     def __init__(
         self,
-        open_vault: Callable[[], WalRepository],
+        open_repository: Callable[[], WalRepository],
         own_system: Callable[[], int],
         spool: Path,
         *,
         prefetch: int,
         parallel: int = 4,
     ) -> None:
-        super().__init__(open_vault, own_system, spool, prefetch=prefetch, parallel=parallel)
+        super().__init__(open_repository, own_system, spool, prefetch=prefetch, parallel=parallel)
         self._system = own_system
         self.closed = False
         """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
@@ -147,9 +147,9 @@ class ArchiveFollower(Fetcher):
 
         It is delivered only once, because PostgreSQL keeps it in pg_wal and looks there next.
         """
-        vault = self._vault
-        assert vault is not None
-        data = await self._in_thread(lambda: vault.get(WalName(f"{name.text}.partial", "partial")))
+        repository = self._vault
+        assert repository is not None
+        data = await self._in_thread(lambda: repository.get(WalName(f"{name.text}.partial", "partial")))
         if data is None:
             return False
         if not await self._still_carries(name):  # A promotion also stores one, after the new timeline's history.
@@ -181,14 +181,14 @@ class ArchiveFollower(Fetcher):
             self._errors.pop("line", None)
 
     def _look(self) -> None:
-        vault = self._vault
-        assert vault is not None
+        repository = self._vault
+        assert repository is not None
         if not self._timeline:
-            self._check_owner(vault)
+            self._check_owner(repository)
         at = self._timeline
-        while (found := vault.timeline_after(at)) is not None:
+        while (found := repository.timeline_after(at)) is not None:
             at = found
-            history = vault.get(WalName(history_file(found), "history"))
+            history = repository.get(WalName(history_file(found), "history"))
             if history is not None:
                 self._timeline, self._line = found, parse_history(found, history.decode())
             elif not self._timeline:
@@ -197,23 +197,23 @@ class ArchiveFollower(Fetcher):
         if absent is not None and time.monotonic() - absent[1] > GAP_AFTER:
             name = parse(absent[0])
             assert name is not None
-            self._gap = name.text if self._goes_on_after(vault, name) else ""
+            self._gap = name.text if self._goes_on_after(repository, name) else ""
 
-    def _goes_on_after(self, vault: WalRepository, segment: WalName) -> bool:
+    def _goes_on_after(self, repository: WalRepository, segment: WalName) -> bool:
         """Return whether the archive has WAL after this segment, on its timeline or a later one."""
         later = (s.timeline for s in self._line if s.timeline > segment.timeline)
         names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
-        return any(vault.goes_on_after(WalName(name, "segment")) for name in names)
+        return any(repository.goes_on_after(WalName(name, "segment")) for name in names)
 
-    def _check_owner(self, vault: WalRepository) -> None:
-        here, there = str(self._system()), vault.owner()
+    def _check_owner(self, repository: WalRepository) -> None:
+        here, there = str(self._system()), repository.owner()
         if there is None:
             raise Refused(
-                f"{vault.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
+                f"{repository.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
             )
         if there != here:
             raise Refused(
-                f"{vault.address} belongs to database system {there}, but this cluster is a copy of {here}: "
+                f"{repository.address} belongs to database system {there}, but this cluster is a copy of {here}: "
                 "correct replica.source.archive",
                 reason=ArchiveReason.OTHER_SYSTEM,
             )

@@ -80,14 +80,14 @@ def histories(
         if encrypted and not keys:
             unread[stored.name.timeline] = Refused("no key was given", reason=Reason.KEY_MISSING)
             continue
-        vault = WalRepository(
+        repository = WalRepository(
             store,
             Keyring(keys if encrypted else (), time.time),
             system=system,
             cluster=ClusterIdentity(namespace="", name="", uid=""),
         )
         try:
-            data = vault.get(stored.name)
+            data = repository.get(stored.name)
         except (Refused, Corrupt) as error:
             unread[stored.name.timeline] = error
             continue

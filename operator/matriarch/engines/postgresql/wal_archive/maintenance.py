@@ -49,7 +49,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
             lost=lost,
             other_keys=manifest_reader.count_missing_keys(store, known, keys),
         )
-    looked = expire.plan_expiry(
+    snapshot = expire.plan_expiry(
         store,
         keys,
         timedelta(days=task.window_days),
@@ -57,14 +57,14 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         elsewhere=tuple(_lsn(text) for text in task.elsewhere),
         uid=uid,
     )
-    gaps = _gaps(store, keys, looked)
-    turn = expire.apply_expiry(store, looked) if task.delete else looked.turn
+    gaps = _gaps(store, keys, snapshot)
+    turn = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
     return MaintenanceResult(
-        backups=len(looked.known.manifests),
-        head=integrity.head(store, looked.known, task.expected.head),
-        lost=looked.archive.lost,
-        wal=_wal(looked, turn, task, gaps),
-        other_keys=manifest_reader.count_missing_keys(store, looked.known, keys),
+        backups=len(snapshot.known.manifests),
+        head=integrity.head(store, snapshot.known, task.expected.head),
+        lost=snapshot.archive.lost,
+        wal=_wal(snapshot, turn, task, gaps),
+        other_keys=manifest_reader.count_missing_keys(store, snapshot.known, keys),
     )
 
 
@@ -76,16 +76,16 @@ def _lsn(text: str) -> int:
         return 0
 
 
-def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
+def _gaps(store: Store, keys: tuple[Kek, ...], snapshot: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
     """Return the newest gaps in the recovery window, or a message if they cannot be determined.
 
     Only good backups count, because the others cannot be recovered whatever WAL there is.
     """
-    good = {b.id for b in looked.archive.backups if b.good}
-    bases = [base_of(m.body) for m in looked.known.manifests if m.body.id in good]
-    lines, unread = histories(store, looked.listing, keys)
+    good = {b.id for b in snapshot.archive.backups if b.good}
+    bases = [base_of(m.body) for m in snapshot.known.manifests if m.body.id in good]
+    lines, unread = histories(store, snapshot.listing, keys)
     why = {timeline: str(error) for timeline, error in unread.items()}
-    found = find_gaps(bases, looked.listing.segments, lines, looked.archive.now, why)
+    found = find_gaps(bases, snapshot.listing.segments, lines, snapshot.archive.now, why)
     if isinstance(found, str):
         return found
     return tuple(
@@ -95,23 +95,23 @@ def _gaps(store: Store, keys: tuple[Kek, ...], looked: ArchiveSnapshot) -> tuple
 
 
 def _wal(
-    looked: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, gaps: tuple[GapResult, ...] | str
+    snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, gaps: tuple[GapResult, ...] | str
 ) -> WalResult:
-    plan, files = looked.plan, looked.listing.files
+    plan, files = snapshot.plan, snapshot.listing.files
     deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
     going, taken = set(plan.gone), set(deleted)
     left = going - taken
     kept = [s for s in files if s.name.text not in going]
     segments = [s.name for s in files if s.name.kind == "segment" and s.name.text not in taken]
     # Ask for another run only if the step was taken. If more files remain than one run deletes, the next continues.
-    again = _rest(turn, looked) if task.delete else None
+    again = _rest(turn, snapshot) if task.delete else None
     newest = max((n.text for n in segments), default=None)  # Names sort by timeline, then by LSN.
     return WalResult(
         step=turn.step.value if task.delete else Step.NOTHING.value,
         going=len(left),
-        going_bytes=looked.size(left),
+        going_bytes=snapshot.size(left),
         deleted=len(deleted),
-        deleted_bytes=looked.size(deleted),
+        deleted_bytes=snapshot.size(deleted),
         kept=len(kept),
         kept_bytes=sum(s.size for s in kept),
         before=format_lsn(plan.before) if plan.frozen is None else None,
@@ -124,9 +124,9 @@ def _wal(
     )
 
 
-def _rest(turn: ExpiryAction, looked: ArchiveSnapshot) -> datetime | None:
-    if turn.step is Step.DELETE and len(turn.gone) < len(looked.plan.gone):
-        return looked.archive.now
+def _rest(turn: ExpiryAction, snapshot: ArchiveSnapshot) -> datetime | None:
+    if turn.step is Step.DELETE and len(turn.gone) < len(snapshot.plan.gone):
+        return snapshot.archive.now
     return turn.until
 
 

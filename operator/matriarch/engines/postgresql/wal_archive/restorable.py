@@ -142,5 +142,5 @@ def restorable(
     lines, unread = histories(store, sound, keys, system)
     why = {s.name.timeline: "it is damaged" for s in listing.files if s.name.kind == "history" and s.key in damaged}
     why |= {timeline: str(error) for timeline, error in unread.items()}
-    told = recovery(bases, segments, lines, why, useless)
-    return Restorable(told, good, len(segments), listing.strange)
+    recoverable = recovery(bases, segments, lines, why, useless)
+    return Restorable(recoverable, good, len(segments), listing.strange)

@@ -59,11 +59,11 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
 async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str:
     match line.split():
         case ["push", name, device, inode] if archiver is not None and device.isdecimal() and inode.isdecimal():
-            said = await archiver.push(name, int(device), int(inode))
-            return f"ok {name}" if said.word == "ok" else f"no {said.why}"
+            result = await archiver.push(name, int(device), int(inode))
+            return f"ok {name}" if result.word == "ok" else f"no {result.why}"
         case ["last", name, lsn] if archiver is not None and lsn.isdecimal():
-            said = await archiver.store_last(name, int(lsn))
-            return f"ok {name}" if said.word == "ok" else f"no {said.why}"
+            result = await archiver.store_last(name, int(lsn))
+            return f"ok {name}" if result.word == "ok" else f"no {result.why}"
         case ["fetch", name]:
             found = await fetcher.fetch(name)
             if found.reason:
