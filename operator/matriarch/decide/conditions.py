@@ -67,7 +67,7 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
     else:
         found.append(Condition("Available", "False", verdict.reason, verdict.message))
     lease = facts.lease
-    several = lease is not None and len(facts.wish.instances) > 1
+    several = lease is not None and len(facts.desired.instances) > 1
     if several and lease is not None and lease.opened:
         found.append(_synchronous(facts))
     if several and lease is not None and (lease.opened or (facts.follows and lease.holder is not None)):
@@ -81,10 +81,12 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
             f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{free_space_note(i)}" for i in tight
         )
         found.append(Condition("VolumePressure", "True", "SeeMessage", f"{details}. Raise spec.storage.size."))
-    if facts.wish.poolers:
+    if facts.desired.poolers:
         found.append(_pooler(facts))
-    if advice := [*facts.wish.advice, *filter(None, [_throttled(facts)])]:
-        found.append(Condition("Advice", "True", "ReviewSpec" if facts.wish.advice else "CpuLimited", " ".join(advice)))
+    if advice := [*facts.desired.advice, *filter(None, [_throttled(facts)])]:
+        found.append(
+            Condition("Advice", "True", "ReviewSpec" if facts.desired.advice else "CpuLimited", " ".join(advice))
+        )
     warnings = [f"{i.name}: {w}" for i in facts.instances if i.agent is not None for w in i.agent.warnings]
     if warnings:
         found.append(Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:1024]))
@@ -99,7 +101,7 @@ def _throttled(facts: ClusterSnapshot) -> str:
     limits = {
         i.name: i.pod.cpu_limit
         for i in facts.instances
-        if i.pod is not None and i.pod.cpu_limit and i.pod.hash == i.wanted_hash and not facts.wish.cpu_limit
+        if i.pod is not None and i.pod.cpu_limit and i.pod.hash == i.wanted_hash and not facts.desired.cpu_limit
     }
     if not limits:
         return ""
@@ -114,7 +116,7 @@ def _throttled(facts: ClusterSnapshot) -> str:
 def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
     """Return the PossibleLoss condition after a takeover that may have lost writes, until a user acknowledges it."""
     loss = lease.loss
-    if loss is None or facts.wish.loss_seen == str(loss.epoch):
+    if loss is None or facts.desired.loss_seen == str(loss.epoch):
         return None
     how = "by force" if loss.forced else "without waiting for its replicas"
     if loss.wal == UNKNOWN:
@@ -158,7 +160,7 @@ def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
 
     Both are needed, because a replica that cannot reach the primary diagnoses no fault.
     """
-    faults = [(i.name, i.agent.illness) for i in facts.instances if i.agent is not None and i.agent.illness is not None]
+    faults = [(i.name, i.agent.fault) for i in facts.instances if i.agent is not None and i.agent.fault is not None]
     messages = [
         f"{name}: {found.why}; remedy: {found.remedy}" + (f" ({found.note})" if found.note else "")
         for name, found in faults
@@ -168,7 +170,7 @@ def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
     if not messages:
         return Condition("ReplicasHealthy", "True", "NothingFound", "No replica needs repair.")
     return Condition(
-        "ReplicasHealthy", "False", faults[0][1].ailment if faults else "NoStream", "; ".join(messages)[:1024]
+        "ReplicasHealthy", "False", faults[0][1].kind if faults else "NoStream", "; ".join(messages)[:1024]
     )
 
 
@@ -176,15 +178,17 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
     """Return the SyncDegraded condition, which shows whether commits wait for as many replicas as the spec requests."""
     lease = facts.lease
     assert lease is not None
-    if lease.mode == "alone" and facts.wish.asynchronous:
+    if lease.mode == "alone" and facts.desired.asynchronous:
         message = f"No replica has caught up enough yet to take over from {facts.holder}."
         return Condition("SyncDegraded", "True", "Alone", message)
-    if lease.mode == "alone" and not facts.wish.number:
+    if lease.mode == "alone" and not facts.desired.number:
         message = "Commits do not wait for replicas: all replicas are delayed or cascading, and never take over."
         return Condition("SyncDegraded", "False", "NoneVotes", message)
     if lease.mode == "alone":
         enough = (
-            f"{facts.wish.number} replicas have" if facts.wish.required and facts.wish.number > 1 else "one replica has"
+            f"{facts.desired.number} replicas have"
+            if facts.desired.required and facts.desired.number > 1
+            else "one replica has"
         )
         message = (
             f"{facts.holder} acknowledges writes alone, so they could be lost if it fails. Synchronous "
@@ -192,7 +196,7 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
         )
         return Condition("SyncDegraded", "True", "Alone", message)
     streaming = len(facts.streaming_voters)
-    if lease.mode == "async" and facts.wish.asynchronous:
+    if lease.mode == "async" and facts.desired.asynchronous:
         message = f"Replication is asynchronous, as the spec requests; {streaming} replicas are streaming."
         return Condition("SyncDegraded", "False", "Asynchronous", message)
     if lease.mode == "async":
@@ -201,8 +205,8 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
     if facts.serving and streaming < lease.k:
         message = f"{streaming} of {lease.k} required replicas are streaming; writes wait for the others."
         return Condition("SyncDegraded", "True", "TooFewReplicas", message)
-    if lease.k < facts.wish.number:
-        message = f"Commits wait for {lease.k} of the {facts.wish.number} requested replicas until more catch up."
+    if lease.k < facts.desired.number:
+        message = f"Commits wait for {lease.k} of the {facts.desired.number} requested replicas until more catch up."
         return Condition("SyncDegraded", "True", "FewerReplicas", message)
     return Condition(
         "SyncDegraded", "False", "Synchronous", f"Commits wait for {lease.k} of {len(lease.voters)} replicas."
@@ -210,11 +214,11 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
 
 
 def _pooler(facts: ClusterSnapshot) -> Condition:
-    none = [n for n in facts.wish.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
+    none = [n for n in facts.desired.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
     if none:
         return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} accepts connections.")
-    message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.wish.poolers)}."
-    readers = [n for n in facts.wish.poolers if n.endswith("-ro")]
+    message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.desired.poolers)}."
+    readers = [n for n in facts.desired.poolers if n.endswith("-ro")]
     if readers and not any(is_instance_ready(i) and i.name != facts.holder for i in facts.instances):
         message += f" {readers[0]} cannot serve queries: no replica is ready."
     return Condition("PoolerAvailable", "True", "PodsReady", message)

@@ -36,7 +36,7 @@ def pooler(b: Blueprint) -> list[Object]:
     if d is None:
         return []
     made = [*_account(b, d), _settings(b, d)]
-    for suffix in d.doors:
+    for suffix in d.suffixes:
         made += [_deployment(b, d, suffix), _service(b, suffix)]
         if d.instances > 1:
             made.append(_budget(b, suffix))
@@ -79,7 +79,7 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": _metadata(b, names.pooler(b.name)),
-        "data": {f"pgbouncer-{suffix}.ini": settings(b, d, suffix) for suffix in d.doors},
+        "data": {f"pgbouncer-{suffix}.ini": settings(b, d, suffix) for suffix in d.suffixes},
     }
 
 
@@ -90,7 +90,7 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
         "apiGroups": ["discovery.k8s.io"],
         "resources": ["endpointslices"],
         "verbs": ["get", "list", "watch"],
-        "resourceNames": [f"{b.name}-{suffix}" for suffix in d.doors],
+        "resourceNames": [f"{b.name}-{suffix}" for suffix in d.suffixes],
     }
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(b, name)},

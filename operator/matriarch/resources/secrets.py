@@ -55,7 +55,7 @@ def credentials(b: Blueprint, name: str, *, user: str, database: str, password: 
         "ca.crt": authority,
     }
     pooler = b.defaults.pooler
-    for suffix in pooler.doors if pooler is not None and name == names.app_secret(b.name) else ():
+    for suffix in pooler.suffixes if pooler is not None and name == names.app_secret(b.name) else ():
         prefix, through = (
             ("pooler-" if suffix == "rw" else "pooler-ro-"),
             names.pooler_host(b.name, b.namespace, suffix),

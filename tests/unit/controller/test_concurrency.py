@@ -24,7 +24,7 @@ POD = {
     "status": {"podIP": "10.0.0.9", "containerStatuses": [{"name": "postgres", "state": {"running": {}}}]},
 }
 VIEW: Any = SimpleNamespace(
-    door="door",
+    agent_credentials="door",
     blueprint=SimpleNamespace(defaults=SimpleNamespace(health_timeout_milliseconds=5000)),
     existing={Ref("Pod", "orders-1"): POD},
 )

@@ -111,7 +111,7 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
         there = []
         for i in facts.instances:
             assert i.agent is not None
-            agent = replace(i.agent, door_open=False, door_reason="0 of 1 voters confirmed")
+            agent = replace(i.agent, gate_open=False, gate_reason="0 of 1 voters confirmed")
             there.append(replace(i, agent=None if i.name in lost else agent))
         return replace(facts, instances=tuple(there))
 
@@ -126,7 +126,9 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
     assert verdict({"orders-3"}, STALLED_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
     five = seen(lost={"orders-3"})  # alone after a forced takeover, until as many hold everything as the spec asks
     assert five.lease is not None
-    alone = replace(five, lease=replace(five.lease, mode="alone", k=0, voters=()), wish=replace(five.wish, number=2))
+    alone = replace(
+        five, lease=replace(five.lease, mode="alone", k=0, voters=()), desired=replace(five.desired, number=2)
+    )
     waits = assess(alone, replace(w.memory, down_since=w.now - LOST_AFTER), None, w.now)
     assert (waits.standing, waits.reason) == (Readiness.STALLED, "DoorClosed")
 
@@ -161,7 +163,7 @@ def test_a_primary_whose_replicas_never_take_over_is_as_it_should_be() -> None:
     w = ready(2)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    w.wish = replace(w.wish, number=0)
+    w.desired = replace(w.desired, number=0)
     found = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
 
@@ -178,7 +180,7 @@ def test_advice_is_given_and_taken_back() -> None:
     w = ready(2, advice=("Do not.",))
     verdict = w.reconcile().verdict
     assert "Advice" in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
-    w.wish = replace(w.wish, advice=())
+    w.desired = replace(w.desired, advice=())
     assert "Advice" not in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
 
 
@@ -192,9 +194,9 @@ def test_a_cpu_limit_that_nobody_asked_for_is_told() -> None:
 
     assert "gives orders-2 a CPU limit of 500m" in told()
     assert f"annotation {RESTART}" in told(), "how a cluster is restarted"
-    w.wish = replace(w.wish, cpu_limit="1")
+    w.desired = replace(w.desired, cpu_limit="1")
     assert told() == "", "the spec's own has its own advice"
-    w.wish = replace(w.wish, cpu_limit="")
+    w.desired = replace(w.desired, cpu_limit="")
     w.image = "v2"
     assert told() == "", "it may be of the spec of before"
 
@@ -227,7 +229,7 @@ def test_a_full_volume_needs_a_person_until_it_grows() -> None:
     assert "20 of 300 MiB" in verdict.message
     kinds = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}
     assert (kinds["Available"].status, kinds["VolumePressure"].status) == ("False", "True")
-    larger = replace(facts, wish=replace(facts.wish, storage=2 * facts.wish.storage))
+    larger = replace(facts, desired=replace(facts.desired, storage=2 * facts.desired.storage))
     grows = assess(larger, w.memory, None, w.now)
     assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
     # The claim has taken the new size, and the volume has yet to.
@@ -272,8 +274,8 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
 def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing() -> None:
     w = ready(3)
     facts = w.facts()
-    claimed = facts.wish.storage
-    facts = replace(facts, wish=replace(facts.wish, storage=2 * claimed))
+    claimed = facts.desired.storage
+    facts = replace(facts, desired=replace(facts.desired, storage=2 * claimed))
     stands = assess(facts, w.memory, None, w.now)
     said = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
     told = not_grown(facts, stands, "orders-1", "slow", said)
@@ -292,7 +294,7 @@ def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing(
     assert not_grown(facts, moves, "orders-1", "slow", said).reason == "RollingUpdate"
 
     full = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
-    full = replace(full, wish=facts.wish)
+    full = replace(full, desired=facts.desired)
     told = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", said)
     assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeFull")
     for verdict in (told, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
@@ -305,7 +307,7 @@ def test_a_replica_that_is_repaired_is_told() -> None:
     w = ready(3)
     verdict = assess(w.facts(), w.memory, None, w.now)
     assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
-    facts = _told(w, "orders-2", illness=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
+    facts = _told(w, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
     found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
@@ -409,7 +411,7 @@ def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
     assert found["PossibleLoss"].status == "True"
     assert "at least 2 MiB" in found["PossibleLoss"].message
     assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
-    seen = replace(facts, wish=replace(facts.wish, loss_seen="7", asynchronous=True))
+    seen = replace(facts, desired=replace(facts.desired, loss_seen="7", asynchronous=True))
     after = {c.type: c for c in cluster_conditions(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert "PossibleLoss" not in after
     alone = replace(seen, lease=replace(w.lease, mode="alone", voters=(), k=0))

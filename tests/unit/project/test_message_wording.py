@@ -64,7 +64,7 @@ async def test_a_switchover_stays_open_after_a_timeout(error: Exception, state: 
     async def record(*_: object, **__: object) -> None: ...
 
     facts = {"orders-1": SimpleNamespace(pod=SimpleNamespace(ip="127.0.0.1"))}
-    view: Any = SimpleNamespace(door=1, facts=facts, resource={}, now=NOW)
+    view: Any = SimpleNamespace(agent_credentials=1, facts=facts, resource={}, now=NOW)
     env: Any = SimpleNamespace(agents=SimpleNamespace(switchover=switchover), recorder=SimpleNamespace(record=record))
     memory = SavedState(switchover=Switchover(to="orders-2", state="running", started=NOW))
     after = await actions._switchover(BeginSwitchover("orders-1", "orders-2", "requested"), view, env, memory)

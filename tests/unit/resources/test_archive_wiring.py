@@ -262,7 +262,7 @@ def test_the_condition(told: Archive | None, status: str, reason: str) -> None:
     found = condition(replace(facts, instances=instances))
     assert found is not None
     assert (found.type, found.status, found.reason) == ("ArchivingWal", status, reason)
-    assert condition(replace(facts, wish=replace(facts.wish, archives=False))) is None
+    assert condition(replace(facts, desired=replace(facts.desired, archives=False))) is None
 
 
 def test_what_an_agent_says_of_its_archive() -> None:

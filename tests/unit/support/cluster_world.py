@@ -54,7 +54,7 @@ def names(count: int) -> tuple[str, ...]:
 class World:
     """`image` is what the wanted Pods are hashed from; `old_parameters` are instances that wait for a restart."""
 
-    wish: DesiredCluster
+    desired: DesiredCluster
     image: str = "v1"
     pods: dict[str, Pod] = field(default_factory=dict)
     claims: dict[str, Claim] = field(default_factory=dict)
@@ -109,7 +109,7 @@ class World:
             role=("primary" if mine else "replica") if up else "none",
             state="running" if up else "starting",
             ready=up,
-            door_open=mine and self.open(),
+            gate_open=mine and self.open(),
             incarnation=self.members.get(name, ""),
             streaming=any(v.instance == name for v in self.streaming()),
             pending=self.pending.get(name, {}) if up else {},
@@ -119,9 +119,9 @@ class World:
         )
 
     def facts(self) -> ClusterSnapshot:
-        known = sorted({*self.wish.instances, *self.pods, *self.claims})
+        known = sorted({*self.desired.instances, *self.pods, *self.claims})
         return ClusterSnapshot(
-            wish=self.wish,
+            desired=self.desired,
             instances=tuple(
                 Instance(n, self.image, self.pods.get(n), self.claims.get(n), self.agent(n)) for n in known
             ),
@@ -156,14 +156,14 @@ class World:
                 self.lease = replace(self.lease, bootstrap=name)
             case CreateClaim(name, size):
                 assert name not in self.claims
-                self.claims[name] = Claim(self.uid(), size or self.wish.storage, "17")
+                self.claims[name] = Claim(self.uid(), size or self.desired.storage, "17")
             case GrowClaim(name):
-                self.claims[name] = replace(self.claims[name], requested=self.wish.storage)
+                self.claims[name] = replace(self.claims[name], requested=self.desired.storage)
             case CreatePod(name):
                 assert name in self.claims
                 assert name not in self.pods
                 assert self.lease is None or not self.lease.suspended, f"{name} was started on data that is replaced"
-                self.pods[name] = Pod(self.uid(), self.image, self.wish.restart, created=self.now)
+                self.pods[name] = Pod(self.uid(), self.image, self.desired.restart, created=self.now)
             case DeletePod(name, uid, _):
                 if name in self.pods and self.pods[name].uid == uid:
                     self.pods[name] = replace(self.pods[name], terminating=True, ready=False)
@@ -171,7 +171,7 @@ class World:
                 assert self.lease is not None
                 assert not self.lease.names_instance(name), f"deleted {name}, which the Lease names"
                 assert name in self.lease.leaving
-                assert name not in self.wish.instances
+                assert name not in self.desired.instances
                 assert self.claims[name].uid == uid
                 self.claims[name] = replace(self.claims[name], terminating=True)
             case Resume(restore):
@@ -250,16 +250,18 @@ class World:
             return
         voters = {v for v in lease.voters if v.instance not in lease.leaving}
         voters = {v for v in voters if self.members.get(v.instance, v.incarnation) == v.incarnation}  # replaced volumes
-        wanted = set(self.wish.instances) - set(self.wish.nonvoting) - set(lease.leaving)
+        wanted = set(self.desired.instances) - set(self.desired.nonvoting) - set(lease.leaving)
         for name, incarnation in self.members.items():
             if name != self.holder and self.up(name) and name in wanted:
                 voters.add(Member(name, incarnation))
-        if voters and (self.wish.number or self.holder not in self.wish.instances):
-            k = max(1, min(self.wish.number or 1, len(voters)))
+        if voters and (self.desired.number or self.holder not in self.desired.instances):
+            k = max(1, min(self.desired.number or 1, len(voters)))
             lease = lease_changes.set_voters(lease, "quorum", voters, k)
         else:
             lease = lease_changes.set_voters(lease, "alone", (), 0)
-        enough = len(self.wish.instances) - len(self.wish.nonvoting) == 1 or len(voters) >= max(1, self.wish.number)
+        enough = len(self.desired.instances) - len(self.desired.nonvoting) == 1 or len(voters) >= max(
+            1, self.desired.number
+        )
         self.lease = lease_changes.mark_opened(lease) if enough else lease
 
     def elect(self) -> None:

@@ -34,7 +34,7 @@ COUNTS = replace(SUSPENDED, lifted=True)
 NEWER = replace(LEADS, system="8")
 SHOP = Workload(kind="Deployment", name="shop", replicas=3, there=3)
 STOPPED = replace(SHOP, replicas=0, there=0, stopped_by="r1")
-OPEN, CLOSED = ClientAccess(lets_in=True), ClientAccess(told="r1", closed_by="r1")
+OPEN, CLOSED = ClientAccess(lets_in=True), ClientAccess(requested_by="r1", closed_by="r1")
 KEY = JobDependency(kind="Secret", name="key", holds="the key of the backup", keys=("key",), found=frozenset({"key"}))
 
 WITH_TARGET = (Step.READY, Step.RESTORE, Step.PREPARE, Step.START)

@@ -39,7 +39,7 @@ class SyncRule:
 class PoolerDefaults:
     """A pooler's settings. Times are in milliseconds."""
 
-    doors: tuple[Literal["rw", "ro"], ...]
+    suffixes: tuple[Literal["rw", "ro"], ...]
     instances: int
     pool_mode: Literal["transaction", "session"]
     min_connections: int
@@ -162,7 +162,7 @@ def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
         return None
     pause = asked.pause_timeout_milliseconds or 3_000
     return PoolerDefaults(
-        doors=("rw", "ro") if asked.mode == "both" else (asked.mode or "rw",),
+        suffixes=("rw", "ro") if asked.mode == "both" else (asked.mode or "rw",),
         instances=asked.instances or 2,
         pool_mode=asked.pool_mode or "transaction",
         min_connections=2 if asked.min_connections is None else asked.min_connections,

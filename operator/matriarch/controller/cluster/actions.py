@@ -313,7 +313,7 @@ async def _own(instance: str, view: ClusterView, env: Env) -> None:
 
 
 async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
-    agent_credentials, ip = view.door, _address(view, instance)
+    agent_credentials, ip = view.agent_credentials, _address(view, instance)
     if agent_credentials is None or not ip:
         raise Unavailable(f"{instance} has no address")
     try:
@@ -326,7 +326,7 @@ async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool
 
 
 async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    agent_credentials, ip = view.door, _address(view, action.holder)
+    agent_credentials, ip = view.agent_credentials, _address(view, action.holder)
     problem: Exception
     try:
         if agent_credentials is None or not ip:
@@ -352,7 +352,7 @@ def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> Saved
 
 
 async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    agent_credentials, ip = view.door, _address(view, action.to)
+    agent_credentials, ip = view.agent_credentials, _address(view, action.to)
     try:
         if agent_credentials is None or not ip:
             raise Unavailable(f"{action.to} has no address")

@@ -81,7 +81,7 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
 
 
 def _config_bootstrap(view: ClusterView) -> str:
-    return view.lease.state.bootstrap if view.lease is not None else bootstrap(view.facts.wish)
+    return view.lease.state.bootstrap if view.lease is not None else bootstrap(view.facts.desired)
 
 
 def _published(view: ClusterView) -> Mapping[str, Any] | None:

@@ -174,8 +174,8 @@ def agent(answer: Object) -> Agent:
         state=str(answer.get("state") or "unknown"),
         ready=bool(answer.get("ready")),
         reason=str(answer.get("reason") or ""),
-        door_open=answer.get("door") == "open",
-        door_reason=str(answer.get("door_reason") or ""),
+        gate_open=answer.get("door") == "open",
+        gate_reason=str(answer.get("door_reason") or ""),
         incarnation=str(answer.get("incarnation") or ""),
         voter=bool(answer.get("voter")),
         streaming=bool(answer.get("streaming")),
@@ -196,9 +196,7 @@ def agent(answer: Object) -> Agent:
         else None,
         site=_site(answer.get("site")),
         warnings=tuple(map(str, answer.get("warnings") or ())),
-        illness=ReplicaFault(*(str(fault.get(k) or "") for k in ("ailment", "why", "remedy", "note")))
-        if fault
-        else None,
+        fault=ReplicaFault(*(str(fault.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if fault else None,
         volume=str(disk.get("state") or "ok"),
         writes_stopped=bool(disk.get("writes_stopped")),
         read_only=bool(disk.get("read_only")),

@@ -144,7 +144,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own)
     refused += source_conflicts(blueprint)
     facts = ClusterSnapshot(
-        wish=desired_cluster(blueprint),
+        desired=desired_cluster(blueprint),
         instances=(),
         memory=cluster_facts.parse_saved_state(resource.get("status") or {}),
     )
@@ -165,7 +165,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         problem = _store_lease(lease, view)
     refused += volume_conflicts(blueprint, instances)
     if larger := larger_volumes(blueprint, instances):
-        facts = replace(facts, wish=replace(facts.wish, advice=(*facts.wish.advice, larger)))
+        facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, larger)))
     without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
     wanted = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
@@ -192,7 +192,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         poolers=tuple(cluster_facts.pooler(obj) for ref, obj in existing.items() if ref.kind == "Deployment"),
         config_generation=generation_of(wanted[Ref("ConfigMap", names.config(key.name))]),
         restore_problem=restore_problem,
-        restore_name=view.restore_name or view.facts.wish.restore_name,
+        restore_name=view.restore_name or view.facts.desired.restore_name,
         closed_for=closed_for,
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
@@ -224,7 +224,7 @@ def _store_lease(lease: Object | None, view: ClusterView) -> str:
 
 async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """Query the agents of all running Pods, and return their responses by instance name."""
-    credentials = view.door
+    credentials = view.agent_credentials
     if credentials is None:
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000

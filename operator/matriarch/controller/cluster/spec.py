@@ -69,7 +69,7 @@ def desired_cluster(b: Blueprint) -> DesiredCluster:
         health_interval=d.health_interval_milliseconds / 1000,
         advice=tuple(filter(None, _advice(b))),
         cpu_limit=str(((spec.resources.limits if spec.resources else None) or {}).get("cpu", "")),
-        poolers=tuple(names.pooler_service(b.name, suffix) for suffix in d.pooler.doors)
+        poolers=tuple(names.pooler_service(b.name, suffix) for suffix in d.pooler.suffixes)
         if d.pooler is not None
         else (),
         replica=d.replica is not None and d.replica.enabled,

@@ -155,7 +155,7 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     site = holder.agent.site if holder is not None and holder.agent is not None else None
     message = (site.message or site.problem)[:1024] if site is not None else ""
     found = {
-        "source": facts.wish.source if facts.follows else None,
+        "source": facts.desired.source if facts.follows else None,
         "designatedPrimary": facts.holder if facts.follows else None,
         "streaming": site is not None and site.streaming if facts.follows else None,
         "lastTransactionAt": cluster_facts.timestamp(site.last_commit) if site is not None and facts.follows else None,
@@ -166,7 +166,7 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
 
 
 def _wal_archive(facts: ClusterSnapshot) -> Object | None:
-    holder = facts.get(facts.holder) if facts.holder is not None and facts.wish.archives else None
+    holder = facts.get(facts.holder) if facts.holder is not None and facts.desired.archives else None
     archive = holder.agent.archive if holder is not None and holder.agent is not None else None
     if archive is None:
         return None
@@ -186,7 +186,7 @@ def _wal_archive(facts: ClusterSnapshot) -> Object | None:
 
 def _endpoints(view: ClusterView) -> Object:
     b = view.blueprint
-    suffixes = b.defaults.pooler.doors if b.defaults.pooler is not None else ()
+    suffixes = b.defaults.pooler.suffixes if b.defaults.pooler is not None else ()
     return without_none(
         {
             "write": names.write_host(b.name, b.namespace),
@@ -265,7 +265,7 @@ def _effective_pooler(d: PoolerDefaults | None) -> Object | None:
     if d is None:
         return None
     return {
-        "mode": "both" if len(d.doors) > 1 else d.doors[0],
+        "mode": "both" if len(d.suffixes) > 1 else d.suffixes[0],
         "instances": d.instances,
         "poolMode": d.pool_mode,
         "minConnections": d.min_connections,

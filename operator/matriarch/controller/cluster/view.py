@@ -47,7 +47,7 @@ class ClusterView:
         return self.existing.get(Ref("Secret", names.authority(self.blueprint.name)))
 
     @property
-    def door(self) -> AgentCredentials | None:
+    def agent_credentials(self) -> AgentCredentials | None:
         """The credentials for calling the agents, or None if the cluster has no CA yet."""
         return agent_credentials(self.blueprint.namespace, self.blueprint.name, self.authority)
 

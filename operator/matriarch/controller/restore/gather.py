@@ -114,7 +114,7 @@ async def facts(
         pods=seen.pods.there,
         stopping_since=seen.pods.stopping_since,
         unaware=seen.unaware,
-        doors=seen.pods.doors,
+        client_access=seen.pods.client_access,
         selects=seen.selects,
         workloads=seen.workloads,
         room=seen.pods.room,

@@ -15,7 +15,7 @@ async def check_restore_hold(view: ClusterView, env: Env) -> str:
     While a new cluster waits for a Restore to fill its first volume, this also sets the view's deletion policy to
     `Delete`. The volumes have never held live data, so they are deleted with the resource.
     """
-    desired, lease = view.facts.wish, view.lease
+    desired, lease = view.facts.desired, view.lease
     if lease is not None and lease.state.suspended:
         return await _suspension(view, env)
     if not (lease.state.held if lease is not None else bool(desired.restore) and not _began(view)):

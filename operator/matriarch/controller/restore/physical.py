@@ -168,7 +168,7 @@ class Pods:
     old: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
     room: int | None = None
-    doors: Mapping[str, ClientAccess] = field(default_factory=dict)
+    client_access: Mapping[str, ClientAccess] = field(default_factory=dict)
 
 
 async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: bool) -> Pods:
@@ -189,13 +189,15 @@ async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: boo
         old=tuple(sorted(n for n, a in answers.items() if a is not None and "closed_by" not in a)),
         silent=tuple(sorted(n for n, a in answers.items() if a is None)),
         room=int(disk["free_bytes"]) if disk.get("total_bytes") else None,
-        doors={n: _agent_credentials(a) for n, a in answers.items() if a is not None and "closed_by" in a},
+        client_access={n: _agent_credentials(a) for n, a in answers.items() if a is not None and "closed_by" in a},
     )
 
 
 def _agent_credentials(answer: Mapping[str, Any]) -> ClientAccess:
     requested_by = str(answer.get("told_closed_by") or "")
-    return ClientAccess(told=requested_by, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in")))
+    return ClientAccess(
+        requested_by=requested_by, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in"))
+    )
 
 
 async def _ask(env: Env, context: BackupContext, pod: Object) -> Mapping[str, Any] | None:

@@ -14,15 +14,15 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
 
     The message contains no metrics. They change constantly and are reported elsewhere in the status.
     """
-    if not facts.wish.archives and facts.wish.archive_trouble:
+    if not facts.desired.archives and facts.desired.archive_trouble:
         message = (
             "WAL is not archived, so a restore loses all writes since its backup. Archiving had started "
-            f"automatically, and was stopped before WAL could fill the volumes: {facts.wish.archive_trouble} "
+            f"automatically, and was stopped before WAL could fill the volumes: {facts.desired.archive_trouble} "
             "Fix that and take a physical Backup to restart archiving, or set "
             "spec.backup.walArchive.enabled: false."
         )
         return Condition("ArchivingWal", "False", "ArchiveGivenUp", message)
-    if not facts.wish.archives:
+    if not facts.desired.archives:
         return None
     holder = facts.get(facts.holder) if facts.holder is not None else None
     archive = holder.agent.archive if holder is not None and holder.agent is not None else None

@@ -50,7 +50,7 @@ class MakePassword:
     """Write the credentials of this Secret, with its saved password or a new one."""
 
     secret: str
-    told: Announce | None = None
+    event: Announce | None = None
     """The Event to record afterwards."""
 
 

@@ -27,7 +27,7 @@ STREAMS_WITHIN = timedelta(minutes=1)
 
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
     """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
-    lease, desired = facts.lease, facts.wish
+    lease, desired = facts.lease, facts.desired
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
     if lease is None or not (lease.opened or facts.follows or forced or promoted):
@@ -83,7 +83,9 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
 def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
     """Return a sentence that explains why the leaving instances have not been removed yet."""
     if facts.short_of_copies:
-        able = [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
+        able = [
+            i for i in facts.instances if i.name in facts.desired.instances and i.name not in facts.desired.nonvoting
+        ]
         awaited = "; ".join(f"{i.name}: {describe(i)}" for i in able if i.name != facts.holder)
         stays = "stay" if len(left) > 1 else "stays"
         return (
@@ -103,7 +105,7 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
         return None
     claim = holder.claim
     if claim is not None and (
-        claim.requested < facts.wish.storage or (claim.capacity or claim.requested) < claim.requested
+        claim.requested < facts.desired.storage or (claim.capacity or claim.requested) < claim.requested
     ):
         detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
         return Verdict(
@@ -135,7 +137,7 @@ def free_space_note(i: Instance) -> str:
 def describe_unready_poolers(facts: ClusterSnapshot) -> str:
     """Return a message about poolers that lack ready Pods, or an empty string if none does."""
     messages = []
-    for name in facts.wish.poolers:
+    for name in facts.desired.poolers:
         found = next((p for p in facts.poolers if p.name == name), None)
         if found is None:
             messages.append(f"{name} is being created")
@@ -145,7 +147,7 @@ def describe_unready_poolers(facts: ClusterSnapshot) -> str:
 
 
 def _replicas(facts: ClusterSnapshot) -> str:
-    count = len(facts.wish.instances) - 1
+    count = len(facts.desired.instances) - 1
     if count == 0:
         return "it is the only instance"
     return "1 replica is ready" if count == 1 else f"{count} replicas are ready"
@@ -195,7 +197,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
     if gone:
         state = "its volume is gone"
     if holder is not None and holder.agent is not None and holder.agent.role == "primary":
-        return _door_closed(facts, lease, holder.agent.door_reason or state, since)
+        return _door_closed(facts, lease, holder.agent.gate_reason or state, since)
     if lease.mode == "async":
         return _no_async_primary(facts, state, since)
     voters = [i for i in facts.instances if i.agent is not None and i.name in {v.instance for v in lease.voters}]
@@ -209,12 +211,12 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
             return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
         long = since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
-    if len(facts.wish.instances) == 1 or lease.mode == "alone":
+    if len(facts.desired.instances) == 1 or lease.mode == "alone":
         if (last := terminating_pvcs.verdict(facts)) is not None:
             return last
         if facts.returned is not None:
             return _returned(facts, facts.returned)
-        if len(facts.wish.instances) == 1 or (since < STARTING_FOR and not gone):
+        if len(facts.desired.instances) == 1 or (since < STARTING_FOR and not gone):
             return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
         message = (
             f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
@@ -233,10 +235,10 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
     The primary has all data that was not given up, so any lost replica can safely be re-cloned.
     """
     message = f"{facts.holder} is primary but does not accept clients yet: {why}"
-    able = set(facts.wish.instances) - {facts.holder, *facts.wish.nonvoting}
+    able = set(facts.desired.instances) - {facts.holder, *facts.desired.nonvoting}
     others = [i for i in facts.instances if i.name in able]
     lost = [i.name for i in others if i.agent is None]
-    needed = max(lease.k if lease.mode == "quorum" else facts.wish.number, 1)
+    needed = max(lease.k if lease.mode == "quorum" else facts.desired.number, 1)
     if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
         return Verdict(Readiness.WORKING, "DoorClosed", message)
     objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
@@ -266,7 +268,7 @@ def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
     message = (
         f"{i.name} acknowledged writes alone, and now runs on another volume ({claim}). The original volume "
         "under a new PVC has all data, but one created from a snapshot lacks later writes. To continue with "
-        f"this volume's data, run `matriarch promote {facts.wish.cluster} {i.name} --force`."
+        f"this volume's data, run `matriarch promote {facts.desired.cluster} {i.name} --force`."
     )
     if i.agent is None or i.agent.role != "replica":
         return Verdict(Readiness.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
@@ -281,7 +283,7 @@ def _by_force(facts: ClusterSnapshot) -> str:
     which = replicas[0] if len(replicas) == 1 else "INSTANCE"
     return (
         f"To continue with the data on {' or '.join(replicas)} and lose any later writes, run `matriarch "
-        f"promote {facts.wish.cluster} {which} --force`."
+        f"promote {facts.desired.cluster} {which} --force`."
     )
 
 
@@ -307,7 +309,7 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
 
     If the agent answers, its own report decides. It may be cloning, or replaying local WAL before it streams.
     """
-    if not facts.serving or i.name not in facts.wish.instances or facts.stream_of(i.name) is not None:
+    if not facts.serving or i.name not in facts.desired.instances or facts.stream_of(i.name) is not None:
         return ""
     if i.agent is not None and i.agent.starved_since is not None:
         advice = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"

@@ -35,7 +35,7 @@ def one_disruption(
         return [], memory, Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
     if broken := rollout.replace_broken_pods(facts, now, waits=upgrade.awaits_turn(facts)):
         return list(broken), memory, Verdict(Readiness.WORKING, "RollingUpdate", "Replacing Pods that could not start.")
-    if facts.holder not in facts.wish.instances or facts.holder in facts.wish.nonvoting:
+    if facts.holder not in facts.desired.instances or facts.holder in facts.desired.nonvoting:
         return _hand_over_leaving(facts, memory, now)
     asked, memory, note = switchover.handle_request(facts, memory, now)
     if asked or busy:
@@ -58,7 +58,7 @@ def _hand_over_leaving(
     assert facts.holder is not None
     if (last := terminating_pvcs.verdict(facts)) is not None:
         return [], memory, last
-    staying = frozenset(facts.wish.instances)
+    staying = frozenset(facts.desired.instances)
     lasting = frozenset(
         i.name for i in facts.instances if i.name in staying and not terminating_pvcs.has_terminating_pvc(i)
     )

@@ -103,7 +103,7 @@ class Stream:
 class ReplicaFault:
     """The fault that an instance's replica repair diagnosed, and the repair that it applies."""
 
-    ailment: str
+    kind: str
     why: str
     remedy: str
     note: str = ""
@@ -148,8 +148,8 @@ class Agent:
     state: str
     ready: bool
     reason: str = ""
-    door_open: bool = False
-    door_reason: str = ""
+    gate_open: bool = False
+    gate_reason: str = ""
     incarnation: str = ""
     voter: bool = False
     streaming: bool = False
@@ -166,7 +166,7 @@ class Agent:
     switchover: tuple[str, str, str] | None = None  # target, state, message
     site: Site | None = None
     warnings: tuple[str, ...] = ()
-    illness: ReplicaFault | None = None
+    fault: ReplicaFault | None = None
     volume: str = "ok"  # ok, low or full
     writes_stopped: bool = False  # because the volume is full
     stuck: str = ""  # why a primary that admits clients commits nothing
@@ -242,7 +242,7 @@ class SavedState:
 class ClusterSnapshot:
     """All facts about one cluster. `lease` is None if there is none, and `lease_problem` is set if it is unreadable."""
 
-    wish: DesiredCluster
+    desired: DesiredCluster
     instances: tuple[Instance, ...]
     lease: LeaseState | None = None
     lease_problem: str = ""
@@ -272,7 +272,7 @@ class ClusterSnapshot:
     @property
     def held(self) -> bool:
         """Whether a Restore has yet to provide the initial data. The cluster then has a Lease and a PVC, but no Pod."""
-        return self.lease.held if self.lease is not None else bool(self.wish.restore)
+        return self.lease.held if self.lease is not None else bool(self.desired.restore)
 
     @property
     def suspended(self) -> bool:
@@ -311,7 +311,7 @@ class ClusterSnapshot:
 
         None of those has all the data, so a leaving instance may be the only other copy that is nearly complete.
         """
-        lease, desired = self.lease, self.wish
+        lease, desired = self.lease, self.desired
         if lease is None or lease.epoch == 0 or lease.mode != "alone":
             return False
         return bool(set(desired.instances) - set(desired.nonvoting) - {self.holder})
@@ -323,7 +323,7 @@ class ClusterSnapshot:
         agent = found.agent if found is not None else None
         if self.follows:
             return agent is not None and agent.role == "replica" and agent.ready
-        return agent is not None and agent.role == "primary" and agent.door_open
+        return agent is not None and agent.role == "primary" and agent.gate_open
 
     def stream_of(self, name: str) -> Stream | None:
         """Return the stream from the primary to instance `name`, as the primary reports it while it serves."""

@@ -40,7 +40,7 @@ def refusal_plan(facts: ClusterSnapshot) -> Plan:
     cluster.
     """
     verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is created"))
-    return Plan((), verdict, facts.memory, facts.wish.health_interval)
+    return Plan((), verdict, facts.memory, facts.desired.health_interval)
 
 
 def drop_conflicting_objects(facts: ClusterSnapshot) -> ClusterSnapshot:
@@ -51,7 +51,7 @@ def drop_conflicting_objects(facts: ClusterSnapshot) -> ClusterSnapshot:
     """
     taken = frozenset(facts.taken)
     plan = facts.certificates
-    if Ref("Secret", f"{facts.wish.cluster}-ca") in taken:
+    if Ref("Secret", f"{facts.desired.cluster}-ca") in taken:
         plan = CertificatePlan()
     issue, refresh = (tuple(s for s in part if Ref("Secret", s) not in taken) for part in (plan.issue, plan.refresh))
     return replace(
@@ -68,7 +68,7 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     if not facts.taken:
         return plan
     stuck = {i.name for i in facts.instances if i.taken}
-    staying = stuck & set(facts.wish.instances) if not facts.suspended else set()
+    staying = stuck & set(facts.desired.instances) if not facts.suspended else set()
 
     def possible(action: Action) -> bool:
         match action:
@@ -85,13 +85,13 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     else:
         verdict = replace(verdict, message=f"{verdict.message} {message}")
     return replace(
-        plan, actions=actions, verdict=verdict, requeue=plan.requeue if actions else facts.wish.health_interval
+        plan, actions=actions, verdict=verdict, requeue=plan.requeue if actions else facts.desired.health_interval
     )
 
 
 def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     """Return a message that names the conflicting objects, the consequence, and what to do."""
-    cluster, taken = facts.wish.cluster, [f"{kind} {name}" for kind, name in facts.taken]
+    cluster, taken = facts.desired.cluster, [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
     listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
     ways = [f"delete or rename {'them' if several else 'it'}"]

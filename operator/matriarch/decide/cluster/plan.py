@@ -98,14 +98,14 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if forced:  # allowed even if the rest is blocked because the primary's volume is gone
         return Plan((*news, *forced), assess(facts, memory, None, now), memory, SOON)
     if blocked := _blocked(facts):
-        return Plan(tuple(news), blocked, memory, facts.wish.health_interval)
+        return Plan(tuple(news), blocked, memory, facts.desired.health_interval)
     if facts.erasing:
         return _after_erasure(facts, memory)
     actions: list[Action] = [*news, *_children(facts)]
     if facts.lease is None:
-        actions.append(CreateLease(bootstrap(facts.wish), facts.wish.replica, facts.wish.restore))
-    elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.wish.instances:
-        actions.append(MoveBootstrap(bootstrap(facts.wish)))
+        actions.append(CreateLease(bootstrap(facts.desired), facts.desired.replica, facts.desired.restore))
+    elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.desired.instances:
+        actions.append(MoveBootstrap(bootstrap(facts.desired)))
     if facts.held:
         return _held(facts, memory, actions)
     if facts.lease is not None and facts.lease.replacing:
@@ -120,7 +120,7 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     )
     memory = upgrade.update_saved_state(facts, memory, verdict)
     if verdict.standing is Readiness.READY and not actions:
-        return Plan((), verdict, memory, facts.wish.health_interval)
+        return Plan((), verdict, memory, facts.desired.health_interval)
     again = SOON if verdict.standing is Readiness.WORKING else SOON * 2
     return Plan(tuple(actions), verdict, memory, again if actions else _later(facts, memory, now, again))
 
@@ -132,16 +132,16 @@ def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: f
     reconcile examines everything. Pod events still trigger a reconcile at once.
     """
     lasts = (now - memory.not_ready_since).total_seconds() if memory.not_ready_since is not None else 0.0
-    return max(soonest, min(lasts / 60, facts.wish.health_interval))
+    return max(soonest, min(lasts / 60, facts.desired.health_interval))
 
 
 def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
     """Plan for a cluster that awaits its initial Restore: create only the volume to fill, and start no Pod."""
-    first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.wish)
+    first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.desired)
     found = facts.get(first)
     if found is None or found.claim is None:
         actions.append(CreateClaim(first))
-    name = facts.wish.restore_name
+    name = facts.desired.restore_name
     if facts.restore_problem:
         message = (
             f"{facts.restore_problem} No instance of this cluster will start, and none ever had data: delete "
@@ -153,7 +153,7 @@ def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> 
             f"Restore {name} is restoring the data to the volume of {first}; the instances start when it has finished."
         )
         verdict = Verdict(Readiness.WORKING, "Restoring", message)
-    return Plan(tuple(actions), verdict, memory, SOON if actions else facts.wish.health_interval)
+    return Plan(tuple(actions), verdict, memory, SOON if actions else facts.desired.health_interval)
 
 
 def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
@@ -189,7 +189,7 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
             "inPlace.skipSafetyBackup."
         )
         verdict = Verdict(Readiness.STALLED, "RestoredDataMissing", message)
-        return Plan(tuple(actions), verdict, memory, facts.wish.health_interval)
+        return Plan(tuple(actions), verdict, memory, facts.desired.health_interval)
     actions += _volumes_and_pods(facts)
     message = (
         f"{first.name} is starting on the restored data: {describe(first)}. The other instances will then follow it."
@@ -201,7 +201,7 @@ def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]
     """Remove the hold of a Restore that will not deliver its data."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
-    message = f"{facts.restore_problem} Nothing was replaced: {facts.wish.cluster} keeps its existing data."
+    message = f"{facts.restore_problem} Nothing was replaced: {facts.desired.cluster} keeps its existing data."
     actions = (*news, Resume(facts.lease.filling.restore), Announce("RestoreGivenUp", message, warning=True))
     return Plan(actions, Verdict(Readiness.WORKING, "RestoreGivenUp", message), memory, SOON)
 
@@ -210,7 +210,7 @@ def _blocked(facts: ClusterSnapshot) -> Verdict | None:
     """Return a verdict if there is a reason to change nothing at all."""
     if facts.refusals:
         return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
-    if facts.follows and not facts.wish.source:
+    if facts.follows and not facts.desired.source:
         return Verdict(
             Readiness.STALLED,
             "InvalidSpec",
@@ -232,7 +232,7 @@ def _lease_is_missing(facts: ClusterSnapshot) -> bool:
 
 def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Rewrite the Lease from the members' copies if that is safe. Until it is, only keep the members running."""
-    cluster = facts.wish.cluster
+    cluster = facts.desired.cluster
     if facts.lease_problem:
         reason, what = "LeaseUnreadable", f"The Lease {cluster} cannot be read ({facts.lease_problem})"
     elif facts.lease is None:
@@ -251,7 +251,7 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
             f"{facts.memory.system_identifier}, so nothing is initialized. Restore a backup into a new "
             "cluster, or delete this resource to start over."
         )
-        return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.wish.health_interval)
+        return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.desired.health_interval)
     message = (
         f"{what}, so no primary can be elected and nothing is initialized. It cannot be rewritten: "
         f"{found.why}. Bring back the missing instances, restore the Lease from a newer etcd backup, or "
@@ -277,7 +277,7 @@ def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
     return Verdict(
         Readiness.STALLED,
         "DataMissing",
-        f"The Lease {facts.wish.cluster} records database {lease.system_identifier} on {', '.join(named)}, "
+        f"The Lease {facts.desired.cluster} records database {lease.system_identifier} on {', '.join(named)}, "
         "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster. To "
         "start with an empty database, delete this resource and that Lease, then recreate the resource.",
     )
@@ -335,7 +335,7 @@ def _must_run(facts: ClusterSnapshot, instance: Instance) -> bool:
     A leaving instance must run to hand over its role, to follow the primary while it is kept, and to report whether it
     keeps data that an in-place Restore replaced.
     """
-    if instance.name in facts.wish.instances:
+    if instance.name in facts.desired.instances:
         return True
     if facts.lease is None or instance.claim is None:
         return False
@@ -358,10 +358,10 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
         if i.claim is None and i.name == facts.holder and facts.lease is not None and facts.lease.mode == "alone":
             continue  # only the original volume has the data, and an empty PVC would get in the way of its return
         if i.claim is None:
-            claims.append(CreateClaim(i.name, largest if largest > facts.wish.storage else 0))
+            claims.append(CreateClaim(i.name, largest if largest > facts.desired.storage else 0))
         elif i.claim.terminating:
             continue  # a new Pod would keep a PVC alive that a user has deleted
-        elif i.claim.bound and i.claim.requested < facts.wish.storage:
+        elif i.claim.bound and i.claim.requested < facts.desired.storage:
             larger.append(GrowClaim(i.name))
         if i.pod is None:
             pods.append(CreatePod(i.name))
@@ -373,9 +373,9 @@ def _leaving(facts: ClusterSnapshot) -> list[Action]:
     lease = facts.lease
     if lease is None or terminating_pvcs.verdict(facts) is not None:
         return []  # a leaving instance may have the only volume that is not being deleted
-    gone = [i for i in facts.instances if i.name not in facts.wish.instances]
+    gone = [i for i in facts.instances if i.name not in facts.desired.instances]
     marked = {i.name for i in gone if i.pod is not None or i.claim is not None}
-    marked |= {m.instance for m in lease.voters if m.instance not in facts.wish.instances}
+    marked |= {m.instance for m in lease.voters if m.instance not in facts.desired.instances}
     marked.discard(facts.holder or "")
     actions: list[Action] = []
     if tuple(sorted(marked)) != lease.leaving:

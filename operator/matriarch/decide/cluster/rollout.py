@@ -69,7 +69,7 @@ def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
         return False
     if terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i):
         return True
-    restart = facts.wish.restart is not None and i.pod.restart != facts.wish.restart
+    restart = facts.desired.restart is not None and i.pod.restart != facts.desired.restart
     return i.pod.hash != i.wanted_hash or restart
 
 
@@ -88,7 +88,7 @@ def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = 
     `waits` means that only an operator upgrade made the Pods outdated, and that other clusters go first. A restarting
     container then keeps its old image, rather than getting a new one that may not even exist.
     """
-    mine = [i for i in facts.instances if i.name in facts.wish.instances and outdated(facts, i)]
+    mine = [i for i in facts.instances if i.name in facts.desired.instances and outdated(facts, i)]
     mine = [i for i in mine if not terminating_pvcs.must_keep_pod(facts, i)]
     found: list[Action] = [
         DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod remounts it")
@@ -99,7 +99,7 @@ def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = 
     found += [
         DeletePod(i.name, i.pod.uid, "it was killed, and the restart back-off would take minutes", replaced=True)
         for i in facts.instances
-        if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.wish.instances
+        if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.desired.instances
         if i.pod.created is not None and now - i.pod.created >= KILLED_AGAIN
         if facts.serving
         and i.name != facts.holder
@@ -107,7 +107,7 @@ def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = 
         and not terminating_pvcs.must_keep_pod(facts, i)
     ]
     doubtful = any(
-        i.pod is not None and not i.pod.running and i.name in facts.wish.instances and not outdated(facts, i)
+        i.pod is not None and not i.pod.running and i.name in facts.desired.instances and not outdated(facts, i)
         for i in facts.instances
     )
     if waits and facts.tried_by:
@@ -144,7 +144,7 @@ _COPYING = frozenset({"cloning", "rewinding", "initializing"})
 
 def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
     """Return the actions for the next instance that can be updated now, and a verdict on the rollout."""
-    mine = [i for i in facts.instances if i.name in facts.wish.instances]
+    mine = [i for i in facts.instances if i.name in facts.desired.instances]
     due = [i for i in mine if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
     if not due:
         return (), None
@@ -176,7 +176,7 @@ def _next(
             f"Restarting {holder.name} in place: the primary must be the first to lower {', '.join(_lowered(holder))}."
         )
         return [RestartPostgres(holder.name, in_place=True)], Verdict(Readiness.WORKING, "RollingUpdate", message)
-    wanted = facts.wish.priorities
+    wanted = facts.desired.priorities
     replicas = sorted(
         (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
     )
@@ -211,7 +211,7 @@ def _next(
             f"{terminating_pvcs.FORGET_REPLACED}."
         )
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
-    if holder is not None and {i.name for i in mine} <= {holder.name, *facts.wish.nonvoting}:
+    if holder is not None and {i.name for i in mine} <= {holder.name, *facts.desired.nonvoting}:
         return _alone(facts, holder)
     return _primary_last(facts, holder)
 
@@ -231,7 +231,7 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
     current = frozenset(
         i.name for i in facts.instances if not outdated(facts, i) and not (i.agent is not None and i.agent.pending)
     )
-    target = best_target(facts, among=current & frozenset(facts.wish.instances))
+    target = best_target(facts, among=current & frozenset(facts.desired.instances))
     if target is None:
         message = f"Restart pending for {holder.name}; waiting for a replica that can take over."
         return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
@@ -284,7 +284,7 @@ def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
     the Lease, so only k voters keep it from fencing itself.
     """
     lease = facts.lease
-    if i.name in facts.wish.nonvoting:
+    if i.name in facts.desired.nonvoting:
         return lease is not None
     if lease is None or i.name not in facts.streaming_voters:
         # The replica does not acknowledge commits now. Wait only if it is about to, because the cluster is then still
@@ -292,8 +292,8 @@ def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
         since = i.pod.created if i.pod is not None else None
         return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCHES_UP_WITHIN))
     others = facts.streaming_voters - {i.name}
-    able = set(facts.wish.instances) - {facts.holder, i.name, *facts.wish.nonvoting}
-    copied = terminating_pvcs.has_terminating_pvc(i) and facts.wish.required
+    able = set(facts.desired.instances) - {facts.holder, i.name, *facts.desired.nonvoting}
+    copied = terminating_pvcs.has_terminating_pvc(i) and facts.desired.required
     holder = facts.get(facts.holder) if facts.holder is not None else None
     renews = holder is None or not _locked_out(facts, holder)
     changes = i.pod is not None and i.pod.hash != i.wanted_hash

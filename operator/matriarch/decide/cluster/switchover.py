@@ -53,10 +53,10 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
         requested = running is not None and running.state == "running" and running.to == facts.holder
         failed_over = now if memory.holder is not None and not requested else memory.failed_over
         memory = replace(memory, holder=facts.holder, failed_over=failed_over)
-    wanted = facts.wish.primary
+    wanted = facts.desired.primary
     if wanted != memory.primary_handled and (wanted is None or wanted == facts.holder):
         memory = replace(memory, primary_handled=wanted)
-    if facts.wish.request is None and memory.request_handled is not None:
+    if facts.desired.request is None and memory.request_handled is not None:
         memory = replace(memory, request_handled=None)
     return memory
 
@@ -128,7 +128,7 @@ def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
     late = {i.name for i in facts.instances if i.agent is not None and i.agent.to_replay > REPLAYED_ALIKE}
     return min(
         candidates,
-        key=lambda i: (i in late, -facts.wish.priorities.get(i, DEFAULT_PRIORITY), lag.get(i, 0), order[i]),
+        key=lambda i: (i in late, -facts.desired.priorities.get(i, DEFAULT_PRIORITY), lag.get(i, 0), order[i]),
         default=None,
     )
 
@@ -137,9 +137,9 @@ def handle_request(
     facts: ClusterSnapshot, memory: SavedState, now: datetime
 ) -> tuple[list[Action], SavedState, Verdict | None]:
     """Handle a switchover that the user requested. The annotation takes precedence over spec.primary."""
-    if facts.wish.request is not None and facts.wish.request != memory.request_handled:
-        return _by_annotation(facts, memory, facts.wish.request, now)
-    wanted = facts.wish.primary
+    if facts.desired.request is not None and facts.desired.request != memory.request_handled:
+        return _by_annotation(facts, memory, facts.desired.request, now)
+    wanted = facts.desired.primary
     if wanted is None or wanted == memory.primary_handled or wanted == facts.holder:
         return [], memory, None
     problem = _obstacle(facts, wanted)
@@ -174,8 +174,8 @@ def _by_annotation(
 
 def _obstacle(facts: ClusterSnapshot, target: str) -> str | None:
     """Return why `target` cannot take over now and what to do, worded to complete a sentence. Return None if it can."""
-    if target not in facts.wish.instances:
-        return f"{target} is not one of {', '.join(facts.wish.instances)}; name one of them."
+    if target not in facts.desired.instances:
+        return f"{target} is not one of {', '.join(facts.desired.instances)}; name one of them."
     if not facts.serving:
         return "there is no primary that could hand over; wait until the cluster is available."
     if target not in facts.streaming_voters:

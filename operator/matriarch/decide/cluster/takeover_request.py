@@ -30,7 +30,7 @@ def handle_request(facts: ClusterSnapshot, memory: SavedState, now: datetime) ->
 
     Each value is handled once, so a refused request never takes effect later.
     """
-    request = facts.wish.takeover
+    request = facts.desired.takeover
     if request == memory.takeover_handled or facts.lease is None:
         return [], memory
     memory = replace(memory, takeover_handled=request)

@@ -20,7 +20,7 @@ Its value is the Restore's UID, or several UIDs separated by commas.
 
 def _able(facts: ClusterSnapshot) -> list[Instance]:
     """Return the instances that are in the spec and may become primary."""
-    return [i for i in facts.instances if i.name in facts.wish.instances and i.name not in facts.wish.nonvoting]
+    return [i for i in facts.instances if i.name in facts.desired.instances and i.name not in facts.desired.nonvoting]
 
 
 def has_terminating_pvc(i: Instance) -> bool:
@@ -82,7 +82,7 @@ def verdict(facts: ClusterSnapshot) -> Verdict | None:
         "PersistentVolume to Retain; "
     )
     if facts.serving:
-        more = str(len(facts.wish.instances) + 1)
+        more = str(len(facts.desired.instances) + 1)
         if len(able) == 1:  # one of the two instances would be re-cloned, and writes would wait for that
             more += " (one more with durability: required)"
         message += f"then raise spec.instances to {more} to copy the data. You can lower the number again afterwards."

@@ -21,7 +21,7 @@ def by_upgrade(facts: ClusterSnapshot) -> bool:
     """Return whether only an operator upgrade can explain why Pods are outdated."""
     if facts.generation != facts.memory.current_generation:
         return False
-    restart = facts.wish.restart
+    restart = facts.desired.restart
     asked = restart is not None and any(i.pod is not None and i.pod.restart != restart for i in facts.instances)
     locked_out = any(i.pod is not None and i.pod.locked_out for i in facts.instances)
     return not asked and not locked_out and not any(terminating_pvcs.has_terminating_pvc(i) for i in facts.instances)
@@ -61,4 +61,4 @@ def note_pending_upgrade(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
 
 
 def _outdated(facts: ClusterSnapshot) -> Iterable[bool]:
-    return (outdated(facts, i) for i in facts.instances if i.name in facts.wish.instances)
+    return (outdated(facts, i) for i in facts.instances if i.name in facts.desired.instances)

@@ -27,13 +27,13 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
         )
         ways = "set allowVolumeExpansion: true in the class"
     back = f"Set it back to {size_text(asked)}, or {ways}"
-    if asked >= facts.wish.storage:  # one volume already has the new size, and volumes cannot shrink
+    if asked >= facts.desired.storage:  # one volume already has the new size, and volumes cannot shrink
         back = f"{ways[0].upper()}{ways[1:]}, or delete the PVCs of the smaller replicas one at a time"
     message = (
-        f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.wish.storage)}, because "
+        f"spec.storage.size: the volume of {instance} cannot grow to {size_text(facts.desired.storage)}, because "
         f"{why}. {back}; the cluster keeps running on its current volumes."
     )
-    if (full := writes_stopped(replace(facts, wish=replace(facts.wish, storage=0)))) is not None:
+    if (full := writes_stopped(replace(facts, desired=replace(facts.desired, storage=0)))) is not None:
         return replace(full, message=f"{full.message} {message}")
     if verdict.standing is Readiness.READY:
         return Verdict(Readiness.STALLED, "VolumeNotGrown", message)

@@ -16,12 +16,12 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
     Return None for a replica cluster without such a problem, and for a primary cluster that is not being demoted.
     """
     if not facts.follows:
-        return _demoting(facts) if facts.wish.replica and facts.lease is not None and facts.lease.epoch else None
+        return _demoting(facts) if facts.desired.replica and facts.lease is not None and facts.lease.epoch else None
     if facts.lease is None or facts.lease.holder is None:
         said = "; ".join(f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready)
-        return Verdict(Readiness.WORKING, "Creating", said or f"Cloning {facts.wish.source}.")
+        return Verdict(Readiness.WORKING, "Creating", said or f"Cloning {facts.desired.source}.")
     site = _site(facts)
-    if not facts.wish.replica:
+    if not facts.desired.replica:
         return _promoting(site)
     if not facts.serving:
         holder = facts.get(facts.holder or "")
@@ -31,16 +31,16 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
         )
         return Verdict(Readiness.WORKING, "DesignatedPrimaryAway", message)
     if not site.streaming and not site.replays:
-        message = f"No WAL is arriving from {facts.wish.source}: {site.problem or 'streaming is starting'}."
+        message = f"No WAL is arriving from {facts.desired.source}: {site.problem or 'streaming is starting'}."
         return Verdict(Readiness.WORKING, "SourceAway", message)
     return None
 
 
 def conditions(facts: ClusterSnapshot) -> list[Condition]:
     """Return the conditions that only a replica cluster has, or that differ for it."""
-    message = f"This is a replica cluster of {facts.wish.source} and accepts no writes."
+    message = f"This is a replica cluster of {facts.desired.source} and accepts no writes."
     found = [Condition("Available", "False", "ReplicaCluster", message)]
-    if not facts.wish.replica:  # a user is waiting for writes here, and must learn why there are none yet
+    if not facts.desired.replica:  # a user is waiting for writes here, and must learn why there are none yet
         found = [
             Condition(
                 "Available",
@@ -52,11 +52,11 @@ def conditions(facts: ClusterSnapshot) -> list[Condition]:
     site = _site(facts)
     if facts.serving and site.streaming:
         found.append(
-            Condition("FollowsSource", "True", "Streaming", f"{facts.holder} streams from {facts.wish.source}.")
+            Condition("FollowsSource", "True", "Streaming", f"{facts.holder} streams from {facts.desired.source}.")
         )
-    elif facts.serving and site.replays and facts.wish.replica:
+    elif facts.serving and site.replays and facts.desired.replica:
         found.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
-    elif not facts.wish.replica:
+    elif not facts.desired.replica:
         found.append(
             Condition(
                 "FollowsSource", "False", "Promoting", site.message or "This cluster is waiting for its promotion."
@@ -94,7 +94,7 @@ def _demoting(facts: ClusterSnapshot) -> Verdict:
     site = _site(facts)
     if site.promotion == "refuse":
         return Verdict(Readiness.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
-    message = f"{facts.holder} will stop, and this cluster will follow {facts.wish.source}."
+    message = f"{facts.holder} will stop, and this cluster will follow {facts.desired.source}."
     if site.message:
         message = f"Not demoted yet: {site.message}."
     return Verdict(Readiness.WORKING, "Demoting", message)

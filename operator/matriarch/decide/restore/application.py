@@ -79,8 +79,8 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
     if facts.unaware:
         return check_agent_versions(facts)
     holder = facts.hold.instance if facts.hold is not None else ""
-    found = facts.doors.get(holder)
-    waits = tuple(i for i, access in sorted(facts.doors.items()) if access.told != facts.uid)
+    found = facts.client_access.get(holder)
+    waits = tuple(i for i, access in sorted(facts.client_access.items()) if access.requested_by != facts.uid)
     if not waits and (found is None or found.closed_by != facts.uid):
         waits = (holder or facts.target_name,)
     if not waits:
@@ -108,8 +108,8 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     A timeout also completes the step, because the data is restored and the cluster reports its own state.
     """
     holder = facts.hold.instance if facts.hold is not None else ""
-    found = facts.doors.get(holder)
-    opened = found is not None and found.lets_in and not found.told
+    found = facts.client_access.get(holder)
+    opened = found is not None and found.lets_in and not found.requested_by
     if opened or late(facts, GATE_TIMEOUT):
         return done(facts, Step.OPEN)
     verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")

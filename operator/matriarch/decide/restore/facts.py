@@ -163,7 +163,7 @@ class Workload:
 class ClientAccess:
     """How one instance treats clients. Restores are identified by UID."""
 
-    told: str = ""
+    requested_by: str = ""
     """The Restore for which it was instructed to refuse clients, or empty."""
     closed_by: str = ""
     """The Restore for which it refuses clients and has none left connected."""
@@ -252,7 +252,7 @@ class RestoreFacts:
     selects: str | None = None
     """The selector of the application's workloads, as text for messages. None if there is no selector."""
     workloads: tuple[Workload, ...] = ()
-    doors: Mapping[str, ClientAccess] = field(default_factory=dict)
+    client_access: Mapping[str, ClientAccess] = field(default_factory=dict)
     """The client access state of each instance that answers."""
     rival_gives_way: bool = False
     """Whether `rival` refers to a missing backup, so that it will fail at its next reconcile."""

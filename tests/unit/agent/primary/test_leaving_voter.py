@@ -103,7 +103,7 @@ async def test_its_volume_stays_when_the_primary_went_on_alone_meanwhile(monkeyp
     lease = replace(LEASE, voters=(B,), leaving=("orders-3",))
     monkeypatch.setattr(actions.lease_codec, "from_manifest", lambda _: SimpleNamespace(state=lease))
     facts = replace(cluster(2).facts(), lease=lease)
-    assert facts.wish.instances == names(2)
+    assert facts.desired.instances == names(2)
     view: Any = SimpleNamespace(facts=facts, blueprint=SimpleNamespace(namespace="shop", name="orders"), resource={})
     env: Any = SimpleNamespace(
         kube=SimpleNamespace(get=nothing, list=none, delete=delete), recorder=SimpleNamespace(record=nothing)

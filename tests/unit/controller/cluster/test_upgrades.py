@@ -51,7 +51,7 @@ def test_only_what_the_operator_wants_takes_a_turn() -> None:
     crowded = replace(facts, crowded=True)
     assert gone(crowded) == []
     assert [a.upgrade for a in gone(replace(crowded, generation=2))] == [False], "its spec changed"
-    restart = replace(crowded, wish=replace(facts.wish, restart="now"))
+    restart = replace(crowded, desired=replace(facts.desired, restart="now"))
     assert [a.upgrade for a in gone(restart)] == [False]
 
 

@@ -27,7 +27,7 @@ def restore(uid: str = "r1", phase: str = "Running", **meta: str) -> dict[str, A
 
 def view(lease: LeaseState | None, *existing: Ref) -> ClusterView:
     wish = SimpleNamespace(restore="r1", restore_name="back")
-    facts = SimpleNamespace(wish=wish, memory=SimpleNamespace(system_identifier=""))
+    facts = SimpleNamespace(desired=wish, memory=SimpleNamespace(system_identifier=""))
     b = blueprint()
     b = replace(b, defaults=replace(b.defaults, deletion_policy="Retain"))
     made = ClusterView({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]

@@ -21,8 +21,8 @@ LEASE = LeaseState(
 AT = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def _cluster(*streams: Stream, door_open: bool = True, **replica: Any) -> tuple[ClusterSnapshot, Instance]:
-    primary = Agent("primary", "running", ready=True, door_open=door_open, streams=streams, lsn=5000)
+def _cluster(*streams: Stream, gate_open: bool = True, **replica: Any) -> tuple[ClusterSnapshot, Instance]:
+    primary = Agent("primary", "running", ready=True, gate_open=gate_open, streams=streams, lsn=5000)
     told = Agent("replica", "running", ready=True, **{"lsn": 1000, "replayed_lsn": 900, "lag_seconds": 0.5, **replica})
     it = Instance("orders-3", agent=told)
     return ClusterSnapshot(
@@ -33,7 +33,7 @@ def _cluster(*streams: Stream, door_open: bool = True, **replica: Any) -> tuple[
 def test_the_lag_is_what_the_primary_has() -> None:
     assert lag_bytes(*_cluster(Stream("orders-3", "3", "streaming", 30))) == 130
     assert lag_bytes(*_cluster()) == 4100
-    assert lag_bytes(*_cluster(door_open=False)) == 100, "nobody else knows anything"
+    assert lag_bytes(*_cluster(gate_open=False)) == 100, "nobody else knows anything"
     facts, it = _cluster(Stream("orders-3", "3", "streaming", 30))
     assert lag_bytes(facts, facts.instances[0]) == 0
     assert lag_bytes(facts, replace(it, agent=None)) == 30

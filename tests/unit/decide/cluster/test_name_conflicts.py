@@ -115,7 +115,7 @@ def test_no_pod_is_taken_away_that_could_not_be_made_again() -> None:
 
 def test_what_leaves_leaves() -> None:
     w = running()
-    w.wish = replace(w.wish, instances=names(2))
+    w.desired = replace(w.desired, instances=names(2))
     for _ in range(10):
         plan = decide(stuck(w.facts(), "orders-3"), w.now)
         for action in plan.actions:
@@ -126,7 +126,7 @@ def test_what_leaves_leaves() -> None:
 
 def test_a_failover_is_told_first_and_a_switchover_goes_on() -> None:
     w = running()
-    w.wish = replace(w.wish, primary="orders-2")
+    w.desired = replace(w.desired, primary="orders-2")
     assert any(isinstance(a, BeginSwitchover) for a in decide(replace(w.facts(), taken=(BUDGET,)), w.now).actions)
     w.unready.add("orders-1")
     plan = decide(replace(w.facts(), taken=(BUDGET,)), w.now)

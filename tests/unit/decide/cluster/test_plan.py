@@ -41,8 +41,8 @@ def test_clients_are_told_of_a_new_password_alone(kept: tuple[str, ...], reason:
     facts = replace(ready().facts(), passwords=("orders-app",), kept_passwords=kept)
     (made,) = decide(facts, START).actions
     assert isinstance(made, MakePassword)
-    assert made.told is not None
-    assert (made.secret, made.told.reason, made.told.warning) == ("orders-app", reason, not kept)
+    assert made.event is not None
+    assert (made.secret, made.event.reason, made.event.warning) == ("orders-app", reason, not kept)
 
 
 def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> None:
@@ -56,7 +56,7 @@ def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> 
     assert w.reconcile().actions == ()
     gone = decide(replace(w.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
     assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
-    w.wish = replace(w.wish, restore="", restore_name="")  # the annotation counts for the Lease's making only
+    w.desired = replace(w.desired, restore="", restore_name="")  # the annotation counts for the Lease's making only
     assert w.reconcile().actions == ()
     assert w.lease is not None
     w.lease = mark_restored(w.lease, "r1")
@@ -68,7 +68,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
     assert w.lease is not None
     before = w.lease
     w.lease = suspended(w.lease, "r1")
-    w.wish = replace(w.wish, instances=names(4), storage=2 * SIZE)
+    w.desired = replace(w.desired, instances=names(4), storage=2 * SIZE)
     plan = w.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "nothing else is begun"
@@ -138,7 +138,7 @@ def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
     assert CreateLease("orders-2") in decide(w.facts(), START).actions
     w = ready(3)
     assert w.holder == "orders-1"
-    w.wish = replace(w.wish, nonvoting=("orders-1",))
+    w.desired = replace(w.desired, nonvoting=("orders-1",))
     assert any(isinstance(a, BeginSwitchover) for a in decide(w.facts(), START).actions)
 
 
@@ -154,7 +154,7 @@ def test_a_settled_cluster_needs_nothing() -> None:
     w = ready(3)
     plan = w.reconcile()
     assert plan.actions == ()
-    assert plan.requeue == w.wish.health_interval
+    assert plan.requeue == w.desired.health_interval
 
 
 def test_an_invalid_spec_changes_nothing() -> None:
@@ -245,7 +245,7 @@ def test_a_finished_pod_is_replaced() -> None:
 
 def test_volumes_grow() -> None:
     w = ready(3)
-    w.wish = replace(w.wish, storage=2 * SIZE)
+    w.desired = replace(w.desired, storage=2 * SIZE)
     assert [a for a in decide(w.facts(), w.now).actions if isinstance(a, GrowClaim)] == [GrowClaim(n) for n in names(3)]
 
 
@@ -316,7 +316,7 @@ def test_what_lasts_is_looked_at_less_often() -> None:
     w = world(3)
     w.settle()
     w.unready.add("orders-3")
-    for since, again in ((10, 1.0), (300, 5.0), (86400, w.wish.health_interval)):
+    for since, again in ((10, 1.0), (300, 5.0), (86400, w.desired.health_interval)):
         facts = replace(w.facts(), memory=replace(w.memory, not_ready_since=w.now - timedelta(seconds=since)))
         plan = decide(facts, w.now)
         assert plan.actions == ()
@@ -325,7 +325,7 @@ def test_what_lasts_is_looked_at_less_often() -> None:
 
 def test_a_failed_switchover_pauses() -> None:
     w = ready(3)
-    w.wish = replace(w.wish, primary="orders-2")
+    w.desired = replace(w.desired, primary="orders-2")
     plan = decide(w.facts(), w.now)
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in plan.actions
     aborted = replace(plan.memory.switchover, state="aborted", finished=w.now) if plan.memory.switchover else None
@@ -338,7 +338,7 @@ def test_a_failed_switchover_pauses() -> None:
 def test_a_primary_that_is_wanted_back_while_another_takes_over_gets_the_lead_back() -> None:
     w = ready(3)
     for wanted in ("orders-2", "orders-1"):  # the second while the Lease still names it
-        w.wish = replace(w.wish, primary=wanted)
+        w.desired = replace(w.desired, primary=wanted)
         w.memory = decide(w.facts(), w.now).memory
     w.hand_over("orders-2")
     w.settle()

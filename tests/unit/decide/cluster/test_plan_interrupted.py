@@ -37,11 +37,11 @@ def _happen(w: World, what: str, value: object) -> None:
             for _ in range(n):
                 w.tick()
         case "scale", int(n):
-            w.wish = replace(w.wish, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
+            w.desired = replace(w.desired, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
         case "image", str(image):
             w.image = image
         case "restart", str(text):
-            w.wish = replace(w.wish, restart=text)
+            w.desired = replace(w.desired, restart=text)
         case "lose-pod", int(n):
             w.pods.pop(f"orders-{n}", None)
         case "lose-volume", int(n):
@@ -51,9 +51,9 @@ def _happen(w: World, what: str, value: object) -> None:
                 for kept in (w.pods, w.claims, w.members):
                     kept.pop(name, None)
         case "primary", int(n):
-            w.wish = replace(w.wish, primary=f"orders-{n}")
+            w.desired = replace(w.desired, primary=f"orders-{n}")
         case "annotate", int(n):
-            w.wish = replace(w.wish, request=f"orders-{n}@{w.serial}")
+            w.desired = replace(w.desired, request=f"orders-{n}@{w.serial}")
         case "parameter", str(direction):
             new = "200" if direction == "raise" else "50"
             w.pending = {n: {"max_connections": ("100", new)} for n in w.pods if w.up(n)}
@@ -66,12 +66,12 @@ def _checked(w: World, stop_after: int | None) -> None:
     plan = decide(before, w.now)
     taken = []
     for a in plan.actions:
-        deletes = isinstance(a, DeletePod) and a.instance in w.wish.instances and w.pods[a.instance].ready
+        deletes = isinstance(a, DeletePod) and a.instance in w.desired.instances and w.pods[a.instance].ready
         if deletes or isinstance(a, BeginSwitchover | RestartPostgres):
             taken.append(a)
     assert len(taken) <= 1, taken
     for a in taken:
-        if isinstance(a, DeletePod | RestartPostgres) and len(w.wish.instances) > 2 and serving:
+        if isinstance(a, DeletePod | RestartPostgres) and len(w.desired.instances) > 2 and serving:
             instance = a.instance
             assert before.lease is not None
             if instance != before.holder:
@@ -87,8 +87,8 @@ def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple
     w = world(count)
     for what, value in steps:
         _happen(w, what, value)
-    if w.wish.primary is not None and w.wish.primary not in w.wish.instances:
-        w.wish = replace(w.wish, primary=None)  # the schema refuses it
+    if w.desired.primary is not None and w.desired.primary not in w.desired.instances:
+        w.desired = replace(w.desired, primary=None)  # the schema refuses it
     for _ in range(500):
         _checked(w, None)
         w.tick()
@@ -96,10 +96,10 @@ def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple
         if plan.verdict.standing is Readiness.READY and not plan.actions:
             break
     assert plan.verdict.standing is Readiness.READY, (plan, w.lease)
-    assert sorted(w.pods) == list(w.wish.instances)
-    assert sorted(w.claims) == list(w.wish.instances)
+    assert sorted(w.pods) == list(w.desired.instances)
+    assert sorted(w.claims) == list(w.desired.instances)
     assert {p.hash for p in w.pods.values()} == {w.image}
-    assert w.wish.restart is None or {p.restart for p in w.pods.values()} == {w.wish.restart}
+    assert w.desired.restart is None or {p.restart for p in w.pods.values()} == {w.desired.restart}
     assert not w.pending
     assert w.lease is not None
     assert w.lease.leaving == ()

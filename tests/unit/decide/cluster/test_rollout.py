@@ -94,7 +94,7 @@ def test_a_primary_that_others_copy_from_stays_however_long_that_takes() -> None
         one, two, three = w.facts().instances
         assert one.agent is not None
         assert two.agent is not None
-        one = replace(one, agent=replace(one.agent, ready=False, door_open=False))
+        one = replace(one, agent=replace(one.agent, ready=False, gate_open=False))
         return replace(w.facts(), instances=(one, replace(two, agent=replace(two.agent, state=state)), three))
 
     assert [a.instance for a in rollout.replace_broken_pods(facts("running"), later) if isinstance(a, DeletePod)] == [
@@ -329,11 +329,11 @@ def test_one_that_runs_without_ever_being_ready_is_replaced_after_a_while() -> N
 
 def test_the_restart_annotation_restarts_each_once() -> None:
     w = ready(3)
-    w.wish = replace(w.wish, restart="now")
+    w.desired = replace(w.desired, restart="now")
     w.settle()
     assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
     w.log.clear()
-    w.wish = replace(w.wish, restart=None)  # taking it back restarts nobody
+    w.desired = replace(w.desired, restart=None)  # taking it back restarts nobody
     w.settle()
     assert taken(w) == []
 

@@ -17,7 +17,7 @@ def _leaves_with_replaced_data() -> World:
     w = ready(3)
     assert w.lease is not None
     w.lease, w.kept = replace(w.lease, replaced=("6",)), {"orders-3"}
-    w.wish = replace(w.wish, instances=names(2))
+    w.desired = replace(w.desired, instances=names(2))
     return w
 
 
@@ -56,7 +56,7 @@ def test_replaced_data_outlives_a_pod_that_goes_while_it_waits() -> None:
 
 def test_scale_down_marks_first_and_deletes_only_what_the_lease_forgot() -> None:
     w = ready(5)
-    w.wish = replace(w.wish, instances=names(3), number=1)
+    w.desired = replace(w.desired, instances=names(3), number=1)
     first = w.reconcile().actions
     assert first == (SetLeaving(("orders-4", "orders-5")),)
     w.settle()
@@ -72,7 +72,7 @@ def test_scale_down_hands_over_before_the_primary_leaves() -> None:
     w.hand_over("orders-3")
     w.settle()
     w.log.clear()
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     plan = w.settle()
     assert plan.verdict.standing is Readiness.READY
     assert w.holder == "orders-1"
@@ -89,7 +89,7 @@ def test_scale_down_keeps_a_primary_that_nobody_can_follow() -> None:
     w.settle()
     w.unready.add("orders-1")
     w.tick()
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     for _ in range(30):
         w.reconcile()
         w.tick()
@@ -103,7 +103,7 @@ def test_scale_down_keeps_the_last_copy_when_the_one_that_led_alone_is_lost() ->
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
     del w.claims["orders-1"], w.pods["orders-1"]
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     for _ in range(30):
         w.reconcile()
         w.tick()
@@ -116,7 +116,7 @@ def test_scale_down_keeps_what_follows_while_the_primary_goes_on_alone() -> None
     assert w.lease is not None
     w.unready.add("orders-2")
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    w.wish = replace(w.wish, instances=names(2))
+    w.desired = replace(w.desired, instances=names(2))
     for round_ in range(30):
         plan = w.reconcile()
         if round_ == 10:
@@ -137,16 +137,16 @@ def test_scale_down_to_one_waits_for_nobody() -> None:
     assert w.lease is not None
     w.unready |= {"orders-2", "orders-3"}
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     assert w.settle().verdict.standing is Readiness.READY
     assert sorted(w.claims) == ["orders-1"]
 
 
 def test_wanted_again_is_not_leaving_any_more() -> None:
     w = ready(3)
-    w.wish = replace(w.wish, instances=names(2))
+    w.desired = replace(w.desired, instances=names(2))
     w.reconcile()
-    w.wish = replace(w.wish, instances=names(3))
+    w.desired = replace(w.desired, instances=names(3))
     assert SetLeaving(()) in decide(w.facts(), w.now).actions
     assert w.settle().verdict.standing is Readiness.READY
 
@@ -157,7 +157,7 @@ def test_an_instance_that_is_left_over_runs_until_it_handed_over() -> None:
     w.hand_over("orders-3")
     w.settle()
     w.pods.clear()
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     assert CreatePod("orders-3") in decide(w.facts(), w.now).actions
     assert w.settle().verdict.standing is Readiness.READY
     assert w.holder == "orders-1"
@@ -167,5 +167,5 @@ def test_epoch_zero_bootstrap_is_not_deleted_while_it_may_initialise() -> None:
     w = world(3)
     w.lease = replace(initial("orders-3"), leaving=("orders-3",))
     w.claims = {n: Claim(w.uid(), SIZE) for n in names(3)}
-    w.wish = replace(w.wish, instances=names(1), number=0)
+    w.desired = replace(w.desired, instances=names(1), number=0)
     assert not any(isinstance(a, DeletePod | DeleteClaim) for a in decide(w.facts(), START).actions)

@@ -31,7 +31,7 @@ def ended(actions: list[Action] | tuple[Action, ...]) -> list[str]:
 
 
 def scale(w: World, count: int) -> None:
-    w.wish = replace(w.wish, instances=names(count), number=int(count > 1))
+    w.desired = replace(w.desired, instances=names(count), number=int(count > 1))
 
 
 def test_a_single_instance_says_so_although_all_is_well() -> None:
@@ -52,7 +52,7 @@ def test_the_only_copy_is_never_deleted(why: str, delayed: tuple[str, ...]) -> N
         case "image":
             w.image = "v2"
         case "restart":
-            w.wish = replace(w.wish, restart="now")
+            w.desired = replace(w.desired, restart="now")
         case "not ready":
             w.image = "v2"
             w.unready.add("orders-1")

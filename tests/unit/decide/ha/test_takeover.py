@@ -138,7 +138,7 @@ def dead_end() -> World:
 
 
 def ask(w: World, request: str | None) -> None:
-    w.wish = replace(w.wish, takeover=request)
+    w.desired = replace(w.desired, takeover=request)
 
 
 def test_the_way_out_is_said_and_the_volume_s_place_is_kept() -> None:
@@ -277,7 +277,11 @@ async def test_what_the_instance_answers_is_told(answer: Exception | None, state
         told.append(reason)
 
     view = SimpleNamespace(
-        blueprint=SimpleNamespace(namespace="prod", name="orders"), facts=w.facts(), door=1, resource={}, now=w.now
+        blueprint=SimpleNamespace(namespace="prod", name="orders"),
+        facts=w.facts(),
+        agent_credentials=1,
+        resource={},
+        now=w.now,
     )
     env = SimpleNamespace(agents=SimpleNamespace(take_over=take_over), recorder=SimpleNamespace(record=record))
     memory, _ = await execute(decide(w.facts(), w.now), view, env)  # type: ignore[arg-type]  # stand-ins

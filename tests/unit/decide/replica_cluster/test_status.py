@@ -70,7 +70,7 @@ def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **wis
 
 
 def test_a_new_replica_cluster_gets_a_lease_that_lets_nobody_initialise() -> None:
-    wish = replace(facts().wish)
+    wish = replace(facts().desired)
     (made,) = [a for a in decide(ClusterSnapshot(wish, ()), NOW).actions if isinstance(a, CreateLease)]
     assert made == CreateLease("dr-1", follow=True)
     (made,) = [

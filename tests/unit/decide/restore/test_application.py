@@ -31,7 +31,7 @@ IN_PLACE = (Mode.IN_PLACE, Mode.REPLACE)
 LATE = NOW - timedelta(minutes=16)
 ALL_OPEN = dict.fromkeys(("orders-1", "orders-2", "orders-3"), OPEN)
 ALL_CLOSED = dict.fromkeys(ALL_OPEN, CLOSED)
-TOLD = ClientAccess(told="r1")
+TOLD = ClientAccess(requested_by="r1")
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
@@ -53,16 +53,16 @@ def test_nothing_goes_on_before_every_instance_that_answers_refuses_clients(mode
         ALL_OPEN,
         {},
         {**ALL_CLOSED, "orders-3": OPEN},
-        {**ALL_CLOSED, "orders-2": ClientAccess(told="r0", closed_by="r0")},
+        {**ALL_CLOSED, "orders-2": ClientAccess(requested_by="r0", closed_by="r0")},
         {**ALL_CLOSED, "orders-2": TOLD},
         {"orders-1": CLOSED},
     ):
-        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, doors=doors))
+        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=doors))
         assert (plan.step, plan.verdict.reason, acts(plan)) == (Step.CLOSE, "ClosingDoor", False), doors
     for doors in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": TOLD, "orders-2": CLOSED}):
-        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, doors=doors))
+        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=doors))
         assert plan.step is Step.SAFETY, "a replica that is being copied has no door to close"
-    old = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, doors=ALL_CLOSED, unaware=("orders-3",)))
+    old = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=ALL_CLOSED, unaware=("orders-3",)))
     assert (old.step, old.verdict.reason) == (Step.CLOSE, "AgentsNotReady")
 
 
@@ -74,7 +74,7 @@ def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
     ("given", "reason"),
     [
         (facts(Mode.IN_PLACE, Step.STOP_APPLICATION, workloads=(SHOP,), step_started=LATE), "ApplicationDoesNotStop"),
-        (facts(Mode.IN_PLACE, Step.CLOSE, hold=LEADS, doors=ALL_OPEN, step_started=LATE), "DoorDoesNotClose"),
+        (facts(Mode.IN_PLACE, Step.CLOSE, hold=LEADS, client_access=ALL_OPEN, step_started=LATE), "DoorDoesNotClose"),
         (
             facts(Mode.REPLACE, Step.CLOSE, hold=LEADS, unaware=("orders-1",), step_started=LATE),
             "AgentsNotReady",
@@ -141,12 +141,12 @@ def test_clients_and_the_application_come_back(mode: Mode) -> None:
     for doors in (
         ALL_CLOSED,
         {"orders-2": ClientAccess()},
-        {"orders-2": ClientAccess(told="r1", lets_in=True)},
+        {"orders-2": ClientAccess(requested_by="r1", lets_in=True)},
         {"orders-1": OPEN},
     ):
-        waits = plan_restore(facts(mode, Step.OPEN, hold=LEADS, doors=doors))
+        waits = plan_restore(facts(mode, Step.OPEN, hold=LEADS, client_access=doors))
         assert (waits.step, acts(waits)) == (Step.OPEN, False)
-    opened = plan_restore(facts(mode, Step.OPEN, hold=LEADS, doors=ALL_OPEN, workloads=(STOPPED,)))
+    opened = plan_restore(facts(mode, Step.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
     assert opened.step is Step.START_APPLICATION
     silent = plan_restore(facts(mode, Step.OPEN, hold=LEADS, step_started=LATE))
     assert silent.step is Step.START_APPLICATION, "the data is there: the application need not wait for an answer"

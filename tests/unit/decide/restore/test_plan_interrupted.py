@@ -88,7 +88,7 @@ class World:
             system=self.system,
             pods=self.pods,
             workloads=(self.shop,) if self.mode.in_place else (),
-            doors={"orders-2": CLOSED if self.closed else OPEN},
+            client_access={"orders-2": CLOSED if self.closed else OPEN},
             work=StepJob(
                 made=self.made,
                 noted=self.noted,

@@ -113,14 +113,14 @@ class PackWorkers:
 
 @dataclass(frozen=True, slots=True)
 class _Worker:
-    crew: PackWorkers
+    workers: PackWorkers
     reader: PackReader
     compressor: zstandard.ZstdCompressor
     first: int
 
     def __call__(self, index: int, stretches: tuple[FileRange, ...]) -> tuple[Pack, list[Part]]:
         number = self.first + index
-        with self.crew.writer(number, self.compressor) as writer:
+        with self.workers.writer(number, self.compressor) as writer:
             parts = self.reader.read(number, stretches, writer)
             return finished(writer), parts
 

@@ -187,19 +187,19 @@ def _fetcher(
         Path(config.spool),
         prefetch=config.prefetch,
     )
-    listening.said = failures
+    listening.failures = failures
     return listening
 
 
 class _RecordingFetcher(Fetcher):
     """A Fetcher that records why a file could not be delivered."""
 
-    said: list[FetchResult]
+    failures: list[FetchResult]
 
     async def fetch(self, text: str) -> FetchResult:
         found = await super().fetch(text)
         if found.word == "no":
-            self.said.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
+            self.failures.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
         return found
 
 

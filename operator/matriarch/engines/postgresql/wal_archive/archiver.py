@@ -91,10 +91,10 @@ class Archiver:
         leads: bool | None = None,
         patience: float = 45.0,
     ) -> None:
-        self._folder, self._open_vault = folder, open_repository
+        self._folder, self._open_repository = folder, open_repository
         self._parallel, self._patience = parallel, patience
         self.leads = leads
-        self._vault: WalRepository | None = None
+        self._repository: WalRepository | None = None
         self._claimed = False
         self._state = _State()
         self._wake = asyncio.Event()
@@ -157,7 +157,7 @@ class Archiver:
 
         That segment will never be full, and a cluster that follows the archive needs the record in order to take over.
         """
-        segment, repository = parse(text), self._vault
+        segment, repository = parse(text), self._repository
         if segment is None or segment.kind != "segment" or repository is None:
             return ArchiveResponse("no", f"{text} cannot be archived now")
         last = WalName(f"{text}.partial", "partial")
@@ -181,7 +181,7 @@ class Archiver:
         return ArchiverReport(
             leads=bool(self.leads),
             system=str(self._system) if self._system else "",
-            store=self._vault.address if self._vault is not None else "",
+            store=self._repository.address if self._repository is not None else "",
             stored=self._count,
             stored_bytes=self._bytes,
             last_name=last.text if last is not None else "",
@@ -199,9 +199,9 @@ class Archiver:
         await self._look()  # Poll even during a store outage. The backlog shows what losing the volume would cost.
         if time.monotonic() < state.store.until:
             return
-        if self._vault is None:
+        if self._repository is None:
             self._system = await self._in_thread(self._folder.own_system)
-            self._vault = await self._in_thread(lambda: self._open_vault(self._system))
+            self._repository = await self._in_thread(lambda: self._open_repository(self._system))
         if not state.ready:
             return
         await self._adopt_histories()
@@ -232,7 +232,7 @@ class Archiver:
         state.errors = {n: e for n, e in state.errors.items() if n in names}
 
     async def _adopt_histories(self) -> None:
-        repository, state = self._vault, self._state
+        repository, state = self._repository, self._state
         assert repository is not None
         for timeline in wanted_histories(self._seen()):
             name = parse(history_file(timeline))
@@ -268,7 +268,7 @@ class Archiver:
                 self._changed.notify_all()
 
     def _store(self, name: WalName) -> int:
-        repository = self._vault
+        repository = self._repository
         assert repository is not None
         data = self._folder.read(name)
         self._folder.own_system()  # Check after the read, in case the data directory was replaced meanwhile.
@@ -332,7 +332,7 @@ class Archiver:
             return
         state.store = state.store.longer(now)
         if reason in _CREDENTIALS:
-            self._vault = None  # Credentials and keys are files that a rotation replaces, so read them again.
+            self._repository = None  # Credentials and keys are files that a rotation replaces, so read them again.
 
     def _fail(self, error: MatriarchError) -> None:
         text = str(error)

@@ -60,10 +60,10 @@ class Fetcher:
         parallel: int = 4,
         patience: float = PATIENCE,
     ) -> None:
-        self._open_vault, self._own_system, self._spool = open_repository, own_system, spool
+        self._open_repository, self._own_system, self._spool = open_repository, own_system, spool
         self._ahead = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
-        self._vault: WalRepository | None = None
+        self._repository: WalRepository | None = None
         self._under_way: dict[str, asyncio.Task[bool]] = {}
         self._slots = asyncio.Semaphore(parallel)
         self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="fetch")
@@ -119,8 +119,8 @@ class Fetcher:
             return await self._in_thread(lambda: self._place(name))
 
     def _place(self, name: WalName) -> bool:
-        assert self._vault is not None
-        data = self._vault.get(name)
+        assert self._repository is not None
+        data = self._repository.get(name)
         if data is None:
             return False
         part = self._spool / f".{name.text}.{secrets.token_hex(4)}"
@@ -156,8 +156,8 @@ class Fetcher:
         if not self._ready:
             await self._in_thread(lambda: _empty(self._spool))
             self._ready = True
-        if self._vault is None:
-            self._vault = await self._in_thread(self._open_vault)
+        if self._repository is None:
+            self._repository = await self._in_thread(self._open_repository)
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call)

@@ -90,7 +90,7 @@ class ArchiveFollower(Fetcher):
         refusals = [error for error in errors if not isinstance(error, Unavailable)]
         error = next(iter(refusals or errors), None)
         return FollowerReport(
-            store=self._vault.address if self._vault is not None else "",
+            store=self._repository.address if self._repository is not None else "",
             timeline=self._timeline,
             line=tuple((s.timeline, s.parent, s.lsn) for s in self._line),
             given=self._given,
@@ -147,7 +147,7 @@ class ArchiveFollower(Fetcher):
 
         It is delivered only once, because PostgreSQL keeps it in pg_wal and looks there next.
         """
-        repository = self._vault
+        repository = self._repository
         assert repository is not None
         data = await self._in_thread(lambda: repository.get(WalName(f"{name.text}.partial", "partial")))
         if data is None:
@@ -181,7 +181,7 @@ class ArchiveFollower(Fetcher):
             self._errors.pop("line", None)
 
     def _look(self) -> None:
-        repository = self._vault
+        repository = self._repository
         assert repository is not None
         if not self._timeline:
             self._check_owner(repository)
@@ -226,4 +226,4 @@ class ArchiveFollower(Fetcher):
             log.warning("%s", error)
         self._errors[what] = (error, since)
         if not isinstance(error, Unavailable):
-            self._vault = None  # Credentials and keys are files that a rotation replaces, so read them again.
+            self._repository = None  # Credentials and keys are files that a rotation replaces, so read them again.
