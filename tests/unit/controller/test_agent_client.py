@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.agent_client import _MOST, _read
+from matriarch.controller.agent_client import _MOST, read_body
 
 
 def answer(*pieces: bytes) -> Any:
@@ -20,6 +20,6 @@ def answer(*pieces: bytes) -> Any:
 
 
 async def test_an_answer_that_does_not_end_is_broken_off() -> None:
-    assert await _read(answer(b"{", b"}")) == b"{}"
+    assert await read_body(answer(b"{", b"}")) == b"{}"
     with pytest.raises(ValueError, match="longer than"):
-        await _read(answer(*(b"x" * _MOST for _ in range(3))))
+        await read_body(answer(*(b"x" * _MOST for _ in range(3))))
