@@ -31,7 +31,7 @@ CONNECT_TIMEOUT = 10.0  # seconds
 _KEEPALIVE = {"keepalives_idle": "30", "keepalives_interval": "10", "keepalives_count": "3"}
 
 # The libpq settings that asyncpg accepts in a connection string. It would send any others to the server as parameters.
-_SHARED = {"host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
+ASYNCPG_SETTINGS = {"host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
            "ssl_min_protocol_version", "ssl_max_protocol_version", "target_session_attrs"}  # fmt: skip
 
 _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "user": "PGUSER", "sslmode": "PGSSLMODE",
@@ -202,7 +202,7 @@ class Server:
 
     async def connect(self, database: str | None = None, *, name: str = "matriarch") -> Session:
         """Open a session. Raises Unavailable (SourceUnavailable) or Refused (CredentialsRefused, BadSpec)."""
-        shared = {k: v for k, v in self.settings.items() if k in _SHARED and k != "dbname"}
+        shared = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}
         if ":" in shared.get("host", ""):
             shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
         database = database or self.database
@@ -238,7 +238,7 @@ class Server:
             asyncpg.InternalClientError,
             ValueError,
         ) as error:
-            raise _explain_connect(error, self.address, database) from error
+            raise explain_connect(error, self.address, database) from error
 
     @asynccontextmanager
     async def session(self, database: str, *, name: str) -> AsyncIterator[Session]:
@@ -317,7 +317,7 @@ class NoDatabase(Refused):
     """The database does not exist, or has been dropped."""
 
 
-def _explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
+def explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
     text = safe_error_text(error)
     if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError | asyncpg.InvalidPasswordError):
         return Refused(f"PostgreSQL at {where} refused the login: {text}", reason=Reason.CREDENTIALS_REFUSED)

@@ -14,7 +14,14 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.server import _SHARED, CONNECT_TIMEOUT, NoDatabase, Server, Session, _explain_connect
+from matriarch.engines.postgresql.server import (
+    ASYNCPG_SETTINGS,
+    CONNECT_TIMEOUT,
+    NoDatabase,
+    Server,
+    Session,
+    explain_connect,
+)
 from matriarch.migrations.drivers.base import LOCK_MODES, Column, Lock, StepError, Table, Timeouts, poll_lock
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
@@ -121,7 +128,7 @@ async def _create_database(server: Server, name: str) -> None:
 
 async def _connect(server: Server, database: str) -> Session:
     """Connect without the settings of `Server.connect`, which suit dumps and would change what a migration does."""
-    shared = {name: value for name, value in server.settings.items() if name in _SHARED}
+    shared = {name: value for name, value in server.settings.items() if name in ASYNCPG_SETTINGS}
     if ":" in shared.get("host", ""):
         shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
     timeout = server.settings.get("connect_timeout", "")
@@ -141,7 +148,7 @@ async def _connect(server: Server, database: str) -> Session:
             server_settings=settings,
         )
     except (*_ERRORS, ValueError) as error:
-        raise _explain_connect(error, server.address, database) from error
+        raise explain_connect(error, server.address, database) from error
 
 
 class PostgresDatabase:
