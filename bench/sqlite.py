@@ -1,0 +1,243 @@
+"""Compare SQLite backup, the move to PostgreSQL and migrations with Litestream, pgloader and Prisma's CLI in one run.
+
+    python3 bench/sqlite.py                                  300 MB, some minutes; as root on Debian 12
+    python3 bench/sqlite.py --size-mb 3000 --no-peers        the memory check at ten times the size
+
+Runs from a fresh clone, and installs or builds what is missing. Every program is started as users start it, and its
+result is checked. Progress goes to stderr. The last line of stdout is a JSON object whose ratios are above 1 where
+Matriarch is faster. Memory is the peak of a command's whole process tree, without the PostgreSQL server.
+
+Both backups go to a local directory. Matriarch also encrypts and verifies; Litestream does neither. Both moves load an
+existing schema with its indexes and foreign keys. The migrations run on PostgreSQL, Prisma's on its WebAssembly
+schema engine (see dev/prisma.py).
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+if not __package__:  # run as a file, perhaps by a Python that lacks what is imported below
+    sys.path[0] = str(Path(__file__).resolve().parent.parent)
+    from bench.environment import enter
+
+    enter("bench.sqlite", also=("pgloader",))
+
+import argparse
+import contextlib
+import json
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+import apsw
+
+from bench import sqlite_data
+from bench.commandline import Ended, positive
+from bench.peers import BIN, KEY, bytes_in
+from bench.sqlite_measure import measure
+from bench.timed import Run
+from dev import prisma, programs
+from dev.host import DevError, need_linux_root, run, say
+from dev.ports import free_port
+
+PARTS = ("backup", "move", "migrate")
+MIGRATIONS = 400
+MEMORY_GOAL_MIB = 128
+COMPARISONS = {
+    "backup_vs_litestream": ("Matriarch backup", "Litestream snapshot", 1.5),
+    "restore_vs_litestream": ("Matriarch restore", "Litestream restore", 1.5),
+    "move_vs_pgloader": ("Matriarch move, no verification", "pgloader", 2.0),
+    "verified_move_vs_pgloader": ("Matriarch move", "pgloader", 1.0),
+    "migrate_vs_prisma": ("Matriarch migrate deploy", "Prisma migrate deploy", 2.0),
+}
+"""Each ratio with our run, the peer's run and the goal."""
+
+Totals = list[tuple[int, ...]]
+
+
+@dataclass
+class Benchmark:
+    """The measurements of one run. All files are below `folder`."""
+
+    folder: Path
+    with_peers: bool
+    runs: dict[str, Run] = field(default_factory=dict)
+    totals: Totals = field(default_factory=list)
+    size: int = 0
+
+    @property
+    def database(self) -> Path:
+        return self.folder / "app.db"
+
+    def generate(self, size: int) -> None:
+        say(f"generating {size / 1e6:.0f} MB")
+        sqlite_data.write_database(self.database, size)
+        self.size, self.totals = self.database.stat().st_size, sqlite_totals(self.database)
+
+    def backup(self) -> None:
+        store, restored = self.folder / "store", self.folder / "restored.db"
+        store.mkdir()
+        self._matriarch("Matriarch backup", "backup", "--url", f"file:{self.database}", "--store", store)
+        self._matriarch("Matriarch restore", "restore", "--store", store, "--to", f"file:{restored}")
+        self._check_restore("Matriarch backup", store, restored)
+        if self.with_peers:
+            litestream = programs.ensure("litestream")
+            copy = shutil.copy(self.database, self.folder / "copy.db")  # Litestream adds tables to its source
+            self._measure("Litestream snapshot", litestream, "replicate", "-once", copy, f"file://{store}")
+            self._measure("Litestream restore", litestream, "restore", "-o", restored, f"file://{store}")
+            self._check_restore("Litestream snapshot", store, restored)
+
+    def move(self, port: int) -> None:
+        source = f"file:{self.database}"
+        for name, flags in (("Matriarch move, no verification", ["--no-verify"]), ("Matriarch move", [])):
+            with self._move_target(name, port) as url:
+                self._matriarch(name, "move", "--from", source, "--to", url, *flags)
+        if self.with_peers:
+            with self._move_target("pgloader", port) as url:
+                script = self.folder / "move.load"
+                script.write_text(
+                    f"LOAD DATABASE FROM sqlite://{self.database} INTO {url}\n"
+                    "WITH data only, quote identifiers, reset sequences;\n"
+                )
+                self._measure("pgloader", "pgloader", "--root-dir", self.folder / "pgloader", script)
+
+    def migrate(self, port: int) -> None:
+        history = self.folder / "prisma" / "migrations"
+        tables = sqlite_data.write_migrations(history, MIGRATIONS)
+        name = "Matriarch migrate deploy"
+        with _migration_target(name, port, tables) as url:
+            self._matriarch(name, "migrate", "deploy", "--url", url, "--migrations", history, "--no-backup")
+        if self.with_peers:
+            cli, name = prisma.ensure(), "Prisma migrate deploy"
+            schema = sqlite_data.write_prisma_schema(history.parent)
+            with _migration_target(name, port, tables) as url:
+                command = [*cli.command, "migrate", "deploy", "--schema", schema]
+                self.runs[name] = measure(name, command, cli.environment(url))
+
+    def _check_restore(self, backup: str, store: Path, restored: Path) -> None:
+        self.runs[backup] = replace(self.runs[backup], stored=bytes_in(store))
+        _require_equal(f"the restore of the {backup}", sqlite_totals(restored), self.totals)
+        restored.unlink()
+        shutil.rmtree(store)
+
+    @contextlib.contextmanager
+    def _move_target(self, name: str, port: int) -> Iterator[str]:
+        url = _empty_database(port)
+        _psql(url, sqlite_data.POSTGRESQL_SCHEMA)
+        yield url
+        # pgloader exits with 0 even when it drops rows.
+        _require_equal(name, [_psql(url, query) for query in sqlite_data.TOTALS], self.totals)
+
+    def _matriarch(self, name: str, *arguments: object) -> None:
+        command = [sys.executable, "-m", "matriarch.cli.main", *arguments]
+        self.runs[name] = measure(name, command, {"BACKUP_ENCRYPTION_KEY": KEY})
+
+    def _measure(self, name: str, *command: object) -> None:
+        self.runs[name] = measure(name, command)
+
+
+def sqlite_totals(path: Path) -> Totals:
+    with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as db:
+        _require_equal(f"the check of {path.name}", db.execute("PRAGMA quick_check").get, "ok")
+        return [db.execute(query).get for query in sqlite_data.TOTALS]
+
+
+def _require_equal(what: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise DevError(f"{what} gave {found} instead of {expected}")
+
+
+@contextlib.contextmanager
+def _postgres(folder: Path) -> Iterator[int]:
+    """Run a PostgreSQL server on the loopback interface, and yield its port."""
+    folder.mkdir()
+    shutil.chown(folder, "postgres", "postgres")
+    as_postgres = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "env", "-C", folder)
+    port = free_port("127.0.0.1")
+    run(*as_postgres, BIN / "initdb", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-D", "data")
+    options = f"-h 127.0.0.1 -p {port} -k {folder} -c shared_buffers=256MB -c max_wal_size=4GB -c timezone=UTC"
+    run(*as_postgres, BIN / "pg_ctl", "-D", "data", "-w", "-l", "log", "-o", options, "start")
+    try:
+        yield port
+    finally:
+        run(*as_postgres, BIN / "pg_ctl", "-D", "data", "-m", "immediate", "stop")
+
+
+def _psql(url: str, sql: str) -> tuple[int, ...]:
+    """Run SQL that returns nothing, or one row of numbers."""
+    row = run(BIN / "psql", "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", "-c", sql, url, timeout=1800)
+    return tuple(map(int, row.split()))
+
+
+def _empty_database(port: int) -> str:
+    server = f"postgresql://postgres@127.0.0.1:{port}"
+    # The checkpoint keeps a run from paying for the writes of the one before.
+    for sql in ("DROP DATABASE IF EXISTS bench WITH (FORCE)", "CREATE DATABASE bench", "CHECKPOINT"):
+        _psql(f"{server}/postgres", sql)
+    return f"{server}/bench"
+
+
+@contextlib.contextmanager
+def _migration_target(name: str, port: int, tables: int) -> Iterator[str]:
+    url = _empty_database(port)
+    yield url
+    query = "SELECT count(finished_at), (SELECT count(*) FROM pg_tables WHERE tablename ~ '^T') FROM _prisma_migrations"
+    _require_equal(name, _psql(url, query), (MIGRATIONS, tables))
+
+
+def run_parts(benchmark: Benchmark, parts: Sequence[str], size: int) -> None:
+    if "backup" in parts or "move" in parts:
+        benchmark.generate(size)
+    if "backup" in parts:
+        benchmark.backup()
+    if "move" in parts or "migrate" in parts:
+        with _postgres(benchmark.folder / "postgres") as port:
+            if "move" in parts:
+                benchmark.move(port)
+            if "migrate" in parts:
+                benchmark.migrate(port)
+
+
+def report(benchmark: Benchmark) -> dict[str, float]:
+    """Print the runs and the comparisons as Markdown, and return the numbers for the JSON line."""
+    runs, rows = benchmark.runs, sum(totals[0] for totals in benchmark.totals)
+    print(f"{benchmark.size / 1e6:.0f} MB, {rows} rows, {MIGRATIONS} migrations, {os.cpu_count()} CPUs\n")
+    print("| run | s | CPU s | MiB peak | MB stored |\n|---|---|---|---|---|")
+    for one in runs.values():
+        stored = f"{one.stored / 1e6:.0f}" if one.stored else ""
+        print(f"| {one.name} | {one.seconds:.2f} | {one.cpu:.2f} | {one.peak >> 20} | {stored} |")
+    print("\n| result | measured | goal | met |\n|---|---|---|---|")
+    results: dict[str, float] = {}
+    for key, (ours, theirs, goal) in COMPARISONS.items():
+        if ours in runs and theirs in runs:
+            results[key] = round(runs[theirs].seconds / runs[ours].seconds, 2)
+            print(f"| {key} | {results[key]} | at least {goal} | {'yes' if results[key] >= goal else 'no'} |")
+    peak = max((one.peak >> 20 for one in runs.values() if one.name.startswith("Matriarch")), default=0)
+    print(f"| peak_memory_mib | {peak} | under {MEMORY_GOAL_MIB} | {'yes' if peak < MEMORY_GOAL_MIB else 'no'} |\n")
+    return {**results, "peak_memory_mib": peak, "megabytes": round(benchmark.size / 1e6), "rows": rows}
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(
+        prog="bench/sqlite.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--size-mb", type=positive, default=300, help="minimum size of the SQLite file; default: 300")
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="backup includes the restore")
+    parser.add_argument("--no-peers", action="store_true", help="measure only Matriarch")
+    args = parser.parse_args(arguments)
+    load = os.getloadavg()[0]
+    with tempfile.TemporaryDirectory(prefix="matriarch-bench-") as folder:
+        benchmark = Benchmark(Path(folder), with_peers=not args.no_peers)
+        with Ended("sqlite") as ended:
+            need_linux_root("The benchmark")
+            benchmark.folder.chmod(0o711)  # PostgreSQL runs as another user
+            run_parts(benchmark, args.only, args.size_mb * 1_000_000)
+    print(json.dumps({**report(benchmark), "load": round(load, 1), **ended.why}))
+    return ended.code
+
+
+if __name__ == "__main__":
+    sys.exit(main())
