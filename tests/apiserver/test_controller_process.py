@@ -39,7 +39,7 @@ class Patchy(Kube):
     async def served(self, group: str, version: str) -> frozenset[str]:
         self.looks += 1
         if self.looks % 2:
-            raise self._away("no answer")
+            raise self._record_unavailable("no answer")
         return await super().served(group, version)
 
 
@@ -48,7 +48,7 @@ async def controller(
     world: ClusterWorld, name: str, client: type[Kube] = Kube
 ) -> AsyncIterator[tuple[asyncio.Task[None], asyncio.Event, Health]]:
     """One controller in this process, with a client of its own."""
-    kube, agents, queue = client(world.kube._where, manager=MANAGER), AgentClient(), WorkQueue()
+    kube, agents, queue = client(world.kube._connection, manager=MANAGER), AgentClient(), WorkQueue()
     settings = replace(world.env.settings, pod_name=name)
     health, stop = Health(queue), asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
@@ -189,7 +189,7 @@ async def test_definitions_that_come_back_are_watched_again(
 async def test_it_also_ends_while_nobody_says_which_definitions_there_are(cluster_world: ClusterWorld) -> None:
     class Silent(Kube):
         async def served(self, group: str, version: str) -> frozenset[str]:
-            raise self._away("no answer")
+            raise self._record_unavailable("no answer")
 
     async with controller(cluster_world, "one", Silent) as (task, stop, health):
         await until(lambda: _value(health.active))

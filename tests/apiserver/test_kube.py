@@ -170,13 +170,13 @@ class TestWatch:
         await asyncio.to_thread(api_server.stop)
         with pytest.raises(Unavailable):
             await kube.get("ConfigMap", namespace, "before")
-        assert kube.is_away
+        assert kube.is_unavailable
         await asyncio.to_thread(api_server.start)
         await kube.delete("ConfigMap", namespace, "before")
         await kube.create(config_map(namespace, "after"))
         assert await _next(seen) == ("DELETED", "before")
         assert await _next(seen) == ("ADDED", "after")
-        assert not kube.is_away
+        assert not kube.is_unavailable
         await _end(task)
 
     async def test_a_version_that_is_too_old_lists_again(

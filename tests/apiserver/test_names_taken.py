@@ -35,7 +35,7 @@ STRANGERS: dict[tuple[str, str], Object] = {
 async def make(world: ClusterWorld, kind: str, name: str, **labels: str) -> Object:
     """As a user makes it, by another client than the controller's."""
     metadata = {"name": name, "namespace": world.namespace, "labels": labels}
-    user = Kube(world.kube._where, manager="kubectl")
+    user = Kube(world.kube._connection, manager="kubectl")
     try:
         return await user.create({"kind": kind, "metadata": metadata, **STRANGERS.get((kind, name), {})})
     finally:

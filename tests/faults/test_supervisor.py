@@ -112,7 +112,7 @@ def test_backends_of_a_dead_postmaster_are_ended_on_request(pod: Pod) -> None:
     assert pod.call("event", timeout=5)["status"] == -9
     assert alive(backend)
     assert children(pod.pid1).count(backend) == 1  # an orphan now
-    assert pod.call("end_others") is True
+    assert pod.call("kill_others") is True
     assert not alive(backend)
     assert alive(heartbeat)
     assert alive(agent)
@@ -122,7 +122,7 @@ def test_not_even_a_process_that_keeps_forking_escapes(pod: Pod) -> None:
     script = "f() { while :; do setsid sh -c 'sleep 1' & done; }; f & f & wait"
     pod.call("start_postgres", ["/bin/sh", "-c", script], {"PATH": os.environ["PATH"]})
     time.sleep(0.3)
-    assert pod.call("end_others", 10) is True
+    assert pod.call("kill_others", 10) is True
     left = [command_line(c) for c in children(pod.pid1)]
     assert len(left) == 2, left
     assert pod.call("state")["postgres"] is None

@@ -21,7 +21,7 @@ async def main(task: dict[str, object]) -> None:
     spawner = Spawner(Path(str(task["log"])))
     server = Server(paths, Identity(*task["identity"]), spawner)  # type: ignore[misc,arg-type]  # the same
     await server.lifecycle.configure(ServerSettings(**task["settings"]))  # type: ignore[arg-type]  # the same
-    await server.datadir.settle()
+    await server.datadir.recover_interrupted()
     call = getattr(server.datadir if task["call"] == "initdb" else server.cloning, str(task["call"]))
     upstream = task.get("upstream")
     print(await (call(Upstream(**upstream)) if upstream else call()))  # type: ignore[arg-type]  # the same

@@ -160,7 +160,7 @@ class Member:
         """As after a crash of the agent: nothing remembered but what lies on the disk and what is configured."""
         await self.server.close()
         self.server = self.new_agent()
-        await self.server.datadir.settle()
+        await self.server.datadir.recover_interrupted()
 
     def new_agent(self) -> Server:
         server = Server(self.paths, self.identity, self.spawner)  # type: ignore[arg-type]  # all it needs of one

@@ -140,7 +140,7 @@ async def pooler(
     made = Pooler(folder, port, program, gate, Console(path))
     await eventually(path.exists, "PgBouncer listens")
     made.keeper = asyncio.create_task(gate.run())
-    await eventually(lambda: gate.sees is not None, "the primary is known")
+    await eventually(lambda: gate.connected_instance is not None, "the primary is known")
     yield made
     made.keeper.cancel()
     await asyncio.gather(made.keeper, return_exceptions=True)

@@ -38,7 +38,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member as Named
 from matriarch.decide.replica_cluster import designation, following
 from matriarch.kube.errors import Conflict
-from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.preload import GateMode
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
 from tests.postgres.pgbox import Box, Member, eventually
@@ -89,7 +89,7 @@ class StandIn:
         self.member, self.cluster = member, cluster
         self.view = HeartbeatView(sequence=0)
         self.routed: dict[str, Any] = {}
-        self.away_at, self.is_away = 0, False
+        self.unavailable_at, self.is_unavailable = 0, False
 
     async def send(self, state: HeartbeatState) -> None:
         # Nobody ends anybody here: whoever has a fence may go on.
@@ -98,14 +98,14 @@ class StandIn:
     async def in_force(self, sequence: int, timeout: float) -> bool:
         return self.view.sequence >= sequence
 
-    def led_here(self, now: int) -> int:
+    def last_routed_here(self, now: int) -> int:
         return 0
 
     async def arm(self) -> None: ...
 
     async def disarm(self) -> None: ...
 
-    async def end_others(self, timeout: float) -> bool:
+    async def kill_others(self, timeout: float) -> bool:
         self.member.kill()
         return True
 
@@ -130,7 +130,7 @@ class StandIn:
     async def write(self, epoch: int, wanted: dict[str, Any], **_: object) -> None:
         self.routed.update(wanted)
 
-    async def lead_here(self, *_: object, **__: object) -> None: ...
+    async def route_writes_here(self, *_: object, **__: object) -> None: ...
 
     async def label(self, *_: object, **__: object) -> None: ...
 
@@ -139,7 +139,7 @@ class StandIn:
     def busy(self, *_: object) -> bool:
         return False
 
-    def leads_to(self, *_: object) -> bool:
+    def routes_to(self, *_: object) -> bool:
         return True
 
 
@@ -161,9 +161,9 @@ class Site:
         """A new agent, as after its start in a pod."""
         member, others = self.member, StandIn(self.member, self.cluster)
         member.server = member.new_agent()
-        await member.server.datadir.settle()
+        await member.server.datadir.recover_interrupted()
         env = Environment("c", "n", member.instance, member.address, "pod", "node", "claim")
-        leases = Leases(self.api, "c", "n", {}, keep=self._keep)  # type: ignore[arg-type]  # all they need of one
+        leases = Leases(self.api, "c", "n", {}, keep=self._adopt_sentinel)  # type: ignore[arg-type]  # all they need of one
         stand_in: Any = others
         names = tuple(sorted(self.cluster))
         self.instance = Instance(
@@ -186,10 +186,10 @@ class Site:
     async def _run(self) -> None:
         loop = Loop(self.instance)
         jobs = [self._watch(), keep_renewing(self.instance), role_changes.keep_designated(self.instance)]
-        jobs.append(loop.source_archive.keep())
+        jobs.append(loop.source_archive.run())
         archiving = ArchiverProcess(self.instance, str(self.member.paths.run / "archive.sock"))
         if self.archive is not None:
-            jobs.append(archiving.keep())
+            jobs.append(archiving.run())
         tasks = [asyncio.create_task(job) for job in jobs]
         try:
             await loop.run()
@@ -202,11 +202,11 @@ class Site:
     async def _watch(self) -> None:
         while True:
             with contextlib.suppress(Unavailable):
-                self.instance.leases.seen(await self.api.get())
-                self.instance.nudge()
+                self.instance.leases.observe(await self.api.get())
+                self.instance.wake_loop()
             await asyncio.sleep(0.1)
 
-    def _keep(self, state: LeaseState) -> None:
+    def _adopt_sentinel(self, state: LeaseState) -> None:
         self.files.write_lease({"state": lease_codec.encode(state)})
 
     async def crash(self) -> None:
@@ -221,7 +221,7 @@ class Site:
         self.replica = replace(self.replica, **change)
         assert self.instance.config is not None
         self.instance.config = replace(self.instance.config, replica=self.replica)
-        self.instance.nudge()
+        self.instance.wake_loop()
 
     async def leads(self) -> None:
         await eventually(lambda: self.instance.gate.state == "open", f"{self.member.instance} leads", within=60)
@@ -255,9 +255,9 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     monkeypatch.setattr(leadership, "_secret", lambda name: "secret" if name == "app" else None)
     real = settings.server_settings
 
-    def here(instance: Instance, names: str, *, door: Door) -> ServerSettings:
+    def here(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
         own = next(m for m in box.members if m.instance == instance.env.instance).settings
-        made = real(instance, names, door=door)
+        made = real(instance, names, gate=gate)
         return replace(
             made, parameters=own.parameters, preload=(), listen_addresses=own.listen_addresses, port=own.port,
             system_user=own.system_user,
@@ -297,6 +297,6 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
             await each.crash()
         # Each has a limit. What a loop that closes cancels while a program is being started is waited for without an
         # end.
-        asking = [t for t in asyncio.all_tasks() if "_ask_source" in repr(t.get_coro())]
+        asking = [t for t in asyncio.all_tasks() if "_poll_source" in repr(t.get_coro())]
         if asking:
             await asyncio.wait(asking, timeout=60)

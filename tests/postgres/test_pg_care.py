@@ -52,7 +52,7 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
 
     async def frozen() -> bool:
         await asyncio.sleep(0.5)
-        return knocks.look(boottime()) > 0
+        return knocks.poll(boottime()) > 0
 
     held = []
     with suppress(asyncpg.TooManyConnectionsError):  # one that is full of clients runs all the same
@@ -67,7 +67,7 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
     lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it streams and answers")
     await eventually(frozen, "it is seen")
-    two.server.repair.carry_on()
+    two.server.repair.resume_postmaster()
     await eventually(lambda: _none(frozen), "it goes on")
     assert two.log.read_text() == said, "PostgreSQL's log is left alone"
     for session in held:
@@ -77,18 +77,18 @@ async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> Non
 async def test_a_pause_of_replay_is_seen_and_ended(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    found = await two.server.repair.replay()
-    assert (found.paused, found.patience_ms) == (False, 30000)
+    found = await two.server.repair.replay_status()
+    assert (found.paused, found.max_delay_ms) == (False, 30000)
 
     async def at_end() -> bool:
-        return (await two.server.repair.replay()).at_end
+        return (await two.server.repair.replay_status()).at_end
 
     await eventually(at_end, "it waits for WAL")
     await two.sql("SELECT pg_wal_replay_pause()")
-    assert (await two.server.repair.replay()).paused
-    assert await two.server.repair.lacking() == ()
+    assert (await two.server.repair.replay_status()).paused
+    assert await two.server.repair.settings_below_primary() == ()
     await two.server.repair.resume_replay()
-    assert not (await two.server.repair.replay()).paused
+    assert not (await two.server.repair.replay_status()).paused
 
 
 async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alone(box: Box) -> None:
@@ -133,11 +133,11 @@ async def test_what_is_kept_for_others_is_given_up(box: Box) -> None:
     await one.sql("CHECKPOINT")
     lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it is replayed")
-    before = await two.server.repair.oldest_wal()
-    await two.server.repair.free_kept_wal()
+    before = await two.server.repair.oldest_wal_lsn()
+    await two.server.repair.release_retained_wal()
     assert await two.server.slots.member_slots() == []
-    assert await two.server.repair.oldest_wal() > before
-    assert (await two.server.repair.oldest_wal()) % SEGMENT_SIZE == 0
+    assert await two.server.repair.oldest_wal_lsn() > before
+    assert (await two.server.repair.oldest_wal_lsn()) % SEGMENT_SIZE == 0
 
 
 async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
@@ -167,8 +167,8 @@ async def _replayed(member: Member, lsn: int) -> bool:
 async def test_the_startup_process_says_what_it_does(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await eventually(lambda: "recovering" in two.server.repair.startup()[0], "a title")
-    assert one.server.repair.startup() == ("", 0.0)
+    await eventually(lambda: "recovering" in two.server.repair.startup_process()[0], "a title")
+    assert one.server.repair.startup_process() == ("", 0.0)
 
 
 async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -> None:
@@ -179,7 +179,7 @@ async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -
     await one.sql("CREATE TABLE t (i int)")
 
     async def works() -> bool:
-        return (await two.server.repair.replay()).works
+        return (await two.server.repair.replay_status()).replaying
 
     async def behind() -> bool:
         return bool(await two.value("SELECT pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()"))
@@ -190,7 +190,7 @@ async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -
     await eventually(works, "it copies")
     await copy
     await eventually(lambda: two.value("SELECT count(*) > 0 FROM pg_database WHERE datname = 'copy'"), "it is copied")
-    assert two.server.repair.startup()[1] > 0
+    assert two.server.repair.startup_process()[1] > 0
     reader = await two.connect()
     async with reader.transaction(isolation="repeatable_read"):
         await reader.fetch("SELECT * FROM t")
@@ -235,19 +235,19 @@ def test_a_promise_fits_on_a_full_volume(small: Path) -> None:
     files = MemberFiles(small / "member", reserve)
     files.write_promise(1)
     reserve.make(32 << 20)
-    reserve.keep_crumb()
-    total, free, ballast = reserve.look()
+    reserve.allocate_agent_reserve()
+    total, free, ballast = reserve.measure()
     assert (total, ballast) == (64 << 20, 32 << 20)
     assert free < 32 << 20
     _fill(small)
-    assert reserve.look()[1] == 0
+    assert reserve.measure()[1] == 0
     bare = MemberFiles(small / "member")
     with pytest.raises(OSError, match="No space left"):
         bare.write_promise(2)
     files.write_promise(2)
     assert files.promise() == 2
     reserve.release()
-    assert reserve.look()[1] >= 31 << 20
+    assert reserve.measure()[1] >= 31 << 20
     with pytest.raises(OSError, match="No space left"):
         reserve.make(40 << 20)
     assert not reserve.ballast.exists(), "nothing is left of a ballast that does not fit"

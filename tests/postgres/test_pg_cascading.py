@@ -29,7 +29,7 @@ from matriarch.decide.ha import lease_changes, takeover
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member as Named
 from matriarch.decide.instance import relay, replica_repair
-from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.preload import GateMode
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
 from tests.postgres import pgsites
@@ -68,9 +68,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     def from_here(addresses: dict[str, str]) -> ReplicaAddresses:
         return places(dict.fromkeys(addresses, "127.0.0.1"))  # from where all connect on one machine
 
-    def here(instance: Instance, names: str, *, door: Door) -> ServerSettings:
+    def here(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
         own = next(m for m in box.members if m.instance == instance.env.instance).settings
-        made = real(instance, names, door=door)
+        made = real(instance, names, gate=gate)
         return replace(
             made, parameters=own.parameters, preload=(), listen_addresses=own.listen_addresses, port=own.port,
             system_user=own.system_user,
@@ -146,7 +146,7 @@ async def copies_a_slot(primary: Site, replica: Site) -> None:
         await other.server.logical.wake_slot_worker()
         await one.sql("SELECT pg_log_standby_snapshot()")
         await one.sql("SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)")
-        return [s.name for s in await other.server.logical.logical_slots() if s.copy and s.whole] == ["cdc"]
+        return [s.name for s in await other.server.logical.failover_slots() if s.synced and s.usable] == ["cdc"]
 
     await eventually(copied, "it copies the slot", within=60)
 
@@ -200,7 +200,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
             len(kept) == 2
             and all((s.restart_lsn or 0) >= written for s in kept)
             and lsn >= written
-            and not kept[0].rows
+            and not kept[0].retains_rows
         )
 
     written = await one.member.server.quorum.write_record()
@@ -297,7 +297,9 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     await asyncio.sleep(follow.SLOTS_EVERY / SECOND + 2)
     await streams(one, three)
     assert three.member.server.postmaster() == postmaster, "commits may wait for it"
-    assert [s.name for s in await three.member.server.logical.logical_slots() if s.copy] == ["cdc"], "it may be elected"
+    assert [s.name for s in await three.member.server.logical.failover_slots() if s.synced] == ["cdc"], (
+        "it may be elected"
+    )
     for site in (one, two):
         cascade(site, wanted=True, number=1)
     await streams(two, three)

@@ -151,7 +151,7 @@ async def test_a_copy_from_elsewhere_that_failed_is_thrown_away(box: Box) -> Non
 
     one = box.member(1)
     with pytest.raises(Unavailable, match="went away"):
-        await one.server.cloning.fill(make)
+        await one.server.cloning.replace_with(make)
     assert list(one.paths.volume.iterdir()) == []
 
 

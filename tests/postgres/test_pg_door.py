@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(240)
 @pytest.fixture
 async def one(box: Box) -> Member:
     member = await box.primary(preload=(DOOR,))
-    await member.server.lifecycle.set_door("waits")
+    await member.server.lifecycle.set_gate("waits")
     return member
 
 
@@ -34,7 +34,7 @@ async def test_who_comes_to_a_closed_door_waits_and_gets_in(one: Member) -> None
     await asyncio.sleep(0.3)
     assert not any(c.done() for c in clients)
     assert await one.value("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'") == 0
-    await one.server.lifecycle.set_door("open")
+    await one.server.lifecycle.set_gate("open")
     for client in await asyncio.gather(*clients):
         assert await client.fetchval("SELECT current_user") == "app"
         await client.close()
@@ -45,9 +45,9 @@ async def test_no_signal_is_needed_for_the_door(one: Member, monkeypatch: pytest
         pytest.fail("a reload signals every process of the server")
 
     monkeypatch.setattr(one.server.handle, "reload", reload)
-    await one.server.lifecycle.set_door("open")
+    await one.server.lifecycle.set_gate("open")
     await (await _log_in(one)).close()
-    await one.server.lifecycle.set_door("waits")
+    await one.server.lifecycle.set_gate("waits")
     with pytest.raises(TimeoutError):
         await _log_in(one, timeout=0.5)
 
@@ -65,44 +65,44 @@ async def test_the_wait_has_an_end_that_says_why(one: Member) -> None:
 async def test_a_door_that_refuses_does_so_at_once_and_also_those_who_wait(one: Member) -> None:
     waiting = asyncio.create_task(_log_in(one))
     await eventually(lambda: one.children("authentication"), "it waits")
-    await one.server.lifecycle.set_door("refuses")
+    await one.server.lifecycle.set_gate("refuses")
     for client in (waiting, _log_in(one, timeout=2)):
         with pytest.raises(asyncpg.CannotConnectNowError, match="takes no clients yet"):
             await client
     with pytest.raises(asyncpg.InvalidPasswordError):
         await _log_in(one, password="wrong", timeout=3)
-    await one.server.lifecycle.set_door("waits")
+    await one.server.lifecycle.set_gate("waits")
     with pytest.raises(TimeoutError):
         await _log_in(one, timeout=0.5)
-    await one.server.lifecycle.set_door("open")
+    await one.server.lifecycle.set_gate("open")
     await (await _log_in(one)).close()
 
 
 async def test_while_a_restore_replaces_the_data_nobody_is_let_in_and_who_is_in_goes(one: Member) -> None:
-    await one.server.lifecycle.set_door("open")
+    await one.server.lifecycle.set_gate("open")
     inside = await _log_in(one)
     await inside.execute("BEGIN")
-    await one.server.lifecycle.set_door("closed")
-    await one.server.following.send_clients_away()
+    await one.server.lifecycle.set_gate("closed")
+    await one.server.following.disconnect_clients()
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await inside.execute("COMMIT")
     with pytest.raises(asyncpg.CannotConnectNowError, match="a restore replaces the data"):
         await _log_in(one, timeout=2)
     assert await one.value("SELECT 1") == 1, "the agent works on"
-    await one.server.following.send_clients_away()
-    await one.server.lifecycle.set_door("open")
+    await one.server.following.disconnect_clients()
+    await one.server.lifecycle.set_gate("open")
     await (await _log_in(one)).close()
 
 
 async def test_a_superuser_from_outside_reads_no_more_than_others_and_a_restore_gets_in(one: Member) -> None:
     await one.sql("ALTER ROLE postgres PASSWORD 'secret'")
-    await one.server.lifecycle.configure(replace(one.settings, superuser_access=True, door="waits"))
+    await one.server.lifecycle.configure(replace(one.settings, superuser_access=True, gate="waits"))
     superuser = {"user": "postgres", "database": "postgres"}
     with pytest.raises(TimeoutError):
         await _log_in(one, timeout=0.5, **superuser)
     waiting = asyncio.create_task(_log_in(one, **superuser))
     await eventually(lambda: one.children("authentication"), "it waits")
-    await one.server.lifecycle.set_door("closed")
+    await one.server.lifecycle.set_gate("closed")
     await (await waiting).close()
     await (await _log_in(one, **superuser)).close()
     assert await one.value("SELECT 1") == 1, "the agent comes by the local socket"
@@ -122,11 +122,11 @@ async def test_who_gives_up_leaves_nothing_behind(one: Member) -> None:
 
 async def test_those_who_wait_leave_room_for_the_agent(box: Box) -> None:
     one = await box.primary(preload=(DOOR,), parameters={"shared_buffers": "16MB", "max_connections": "20"})
-    await one.server.lifecycle.set_door("waits")
+    await one.server.lifecycle.set_gate("waits")
     clients = [asyncio.create_task(_log_in(one, timeout=20)) for _ in range(20)]
     await eventually(lambda: any(c.done() for c in clients), "some are refused", within=4)
     assert await one.value("SELECT 1") == 1
-    await one.server.lifecycle.set_door("open")
+    await one.server.lifecycle.set_gate("open")
     let_in = [c for c in await asyncio.gather(*clients, return_exceptions=True) if isinstance(c, asyncpg.Connection)]
     assert len(let_in) >= 5, "the agent's room is a few connections, not most of them"
     for client in let_in:
@@ -151,13 +151,13 @@ async def test_members_of_the_cluster_are_not_kept(box: Box, one: Member) -> Non
 async def test_who_waits_through_a_promotion_may_write(box: Box) -> None:
     one = await box.primary(preload=(DOOR,))
     two = await box.standby(2, one, preload=(DOOR,), standby_names="")
-    await two.server.lifecycle.set_door("waits")
+    await two.server.lifecycle.set_gate("waits")
     client = asyncio.create_task(_log_in(two))
     await eventually(lambda: two.children("authentication"), "it waits")
     one.kill()
     await two.server.following.cut_stream()
     await two.server.promotion.promote(2)
-    await two.server.lifecycle.set_door("open")
+    await two.server.lifecycle.set_gate("open")
     session = await client
     await session.execute("CREATE TABLE written (i int)")
     await session.close()
@@ -165,7 +165,7 @@ async def test_who_waits_through_a_promotion_may_write(box: Box) -> None:
 
 async def test_without_the_library_clients_are_refused(box: Box) -> None:
     one = await box.primary()
-    await one.server.lifecycle.set_door("waits")
+    await one.server.lifecycle.set_gate("waits")
 
     async def refused() -> bool:
         try:
@@ -176,14 +176,14 @@ async def test_without_the_library_clients_are_refused(box: Box) -> None:
 
     await eventually(refused, "pg_hba.conf refuses")
     # Settings that name the library do not put it into a server that runs.
-    await one.server.lifecycle.configure(replace(one.settings, preload=(DOOR,), door="waits"))
+    await one.server.lifecycle.configure(replace(one.settings, preload=(DOOR,), gate="waits"))
     assert await refused()
 
 
 async def test_a_new_agent_knows_what_the_server_has(one: Member) -> None:
     await one.restart_agent()
-    await one.server.lifecycle.configure(replace(one.settings, door="waits"))
+    await one.server.lifecycle.configure(replace(one.settings, gate="waits"))
     with pytest.raises(TimeoutError):
         await _log_in(one, timeout=0.5)
-    await one.server.lifecycle.configure(replace(one.settings, door="open"))
+    await one.server.lifecycle.configure(replace(one.settings, gate="open"))
     await (await _log_in(one)).close()

@@ -65,7 +65,7 @@ async def test_who_has_flushed_the_new_timeline_without_its_beginning_counts_for
     await eventually(lambda: "ahead of the upstream" in other.log.read_text(), "it asks from behind the fork")
     for pid in other.children("startup"):
         os.kill(pid, signal.SIGSTOP)  # it would find out, and PANIC, within milliseconds
-    await heir.server.quorum.pass_segment()
+    await heir.server.quorum.switch_segment()
 
     async def says_so() -> bool:
         return await heir.server.quorum.flushed_by(record, [other.name]) == [other.name]

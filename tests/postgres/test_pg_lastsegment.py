@@ -44,7 +44,7 @@ async def test_consumers_of_logical_slots_are_spared(box: Box) -> None:
 async def _prepare(one: Member, heir: Member) -> None:
     instance: Any = FakeInstance(
         server=one.server,
-        look=one.server.queries.status,
+        poll_postgres=one.server.queries.status,
         server_role="primary",
         volume=VolumeState(space=SimpleNamespace(state="ok")),
         config=SimpleNamespace(archive="a store"),

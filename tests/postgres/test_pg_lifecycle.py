@@ -18,7 +18,7 @@ from matriarch.agent.postgres.facts import PendingRestart
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config import settings as server_settings
 from matriarch.postgres.conninfo import REWIND_ROLE, STREAM_ROLE
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)
@@ -38,7 +38,7 @@ async def test_initdb_makes_a_database_and_bootstrap_can_be_repeated(box: Box) -
     status = await one.server.queries.status()
     assert status is not None
     assert (status.in_recovery, status.timeline, status.system_identifier) == (False, 1, identifier)
-    assert status.standby_names == NOBODY
+    assert status.standby_names == UNSATISFIABLE
     assert _login(one, "owner", PASSWORD, "app") == "owner"
     assert await one.value("SHOW data_checksums") == "on"
     locale = "SELECT datlocprovider::text || datlocale FROM pg_database WHERE datname = 'app'"
@@ -98,14 +98,14 @@ async def _databases(member: Member) -> set[str]:
 
 
 async def test_nothing_on_the_disk_weakens_the_rule_for_commits(box: Box) -> None:
-    one = await box.primary(names=NOBODY)
+    one = await box.primary(names=UNSATISFIABLE)
     with pytest.raises(asyncpg.PostgresError):
         await one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
     assert await one.server.lifecycle.stop("fast")
     (one.paths.pgdata / "postgresql.auto.conf").write_text("synchronous_standby_names = ''\nfsync = off\n")
     (one.paths.pgdata / "matriarch.stream.conf").write_text("synchronous_standby_names = ''\n")
     await one.server.lifecycle.start_primary()
-    assert await one.value("SHOW synchronous_standby_names") == NOBODY
+    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE
     assert await one.value("SHOW fsync") == "on"
 
 
@@ -160,7 +160,7 @@ async def test_a_standby_keeps_what_its_primary_has_until_that_has_less(box: Box
     lowered = {"max_connections": "30"}
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
     await eventually(lambda: _pending(two, "50"), "as low as the primary allows")
-    assert two.server.handle.held_up  # so the agent writes it again, until the primary has less
+    assert two.server.handle.limits_raised  # so the agent writes it again, until the primary has less
     await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
@@ -170,7 +170,7 @@ async def test_a_standby_keeps_what_its_primary_has_until_that_has_less(box: Box
     await eventually(lambda: _replayed(two, lsn), "replay goes on")
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
     await eventually(lambda: _pending(two, "30"), "the primary has less now")
-    assert not two.server.handle.held_up
+    assert not two.server.handle.limits_raised
 
 
 async def test_a_hung_server_has_no_status_and_gets_it_back(box: Box) -> None:
@@ -204,7 +204,7 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     await one.sql("CREATE TABLE t AS SELECT 1 AS n")
     await one.sql("SELECT pg_switch_wal()")
     assert await one.server.lifecycle.stop("fast", 20, final=True)
-    assert not await one.server.lifecycle.ended(0.1)
+    assert not await one.server.lifecycle.wait_until_exited(0.1)
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
@@ -224,7 +224,7 @@ async def test_what_extensions_keep_is_written_after_the_data_is_final(box: Box)
     await one.sql("CREATE EXTENSION pg_stat_statements")
     await one.sql("SELECT 1 AS remembered")
     assert await one.server.lifecycle.stop("fast", 20, final=True)
-    assert await one.server.lifecycle.ended(10)
+    assert await one.server.lifecycle.wait_until_exited(10)
     await one.server.lifecycle.start_primary()
     assert await one.value("SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%AS remembered'") == 1
 
@@ -399,7 +399,7 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
     status = await one.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}, "or it would be restarted again and again"
-    assert one.server.handle.held_up
+    assert one.server.handle.limits_raised
     for name in ("left", "in the WAL alone"):
         await one.sql(f"ROLLBACK PREPARED '{name}'")
     await one.sql("SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin")

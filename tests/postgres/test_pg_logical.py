@@ -82,7 +82,7 @@ async def _copied(one: Member, *standbys: Member) -> None:
         await one.sql("SELECT pg_log_standby_snapshot()")
         if not await _pids(one):
             await one.sql("SELECT pg_logical_slot_get_changes('cdc', NULL, NULL)")
-        return [s.name for s in await member.server.logical.logical_slots() if s.copy and s.whole] == ["cdc"]
+        return [s.name for s in await member.server.logical.failover_slots() if s.synced and s.usable] == ["cdc"]
 
     for member in standbys:
         await eventually(lambda m=member: whole(m), f"{member.instance} copies the slot", within=60)
@@ -95,7 +95,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await eventually(lambda: len(consumer.seen()) >= 500, "the first changes arrive")
 
     # planned: consumers end, then a clean stop, and the heir goes on
-    await one.server.logical.end_consumers()
+    await one.server.logical.terminate_consumers()
     assert await one.server.lifecycle.stop("fast")
     await two.server.following.cut_stream()
     for slot in (one.slot, three.slot):
@@ -173,13 +173,13 @@ async def test_ending_consumers_sees_them_gone(box: Box, consumer: Consumer) -> 
     consumer.follow(one)
     await eventually(lambda: _pids(one), "it reads")
     (before,) = await _pids(one)
-    assert await one.server.logical.end_consumers() == 1
+    assert await one.server.logical.terminate_consumers() == 1
     assert not processes.alive(processes.read_process(before))
     await eventually(lambda: _pids(one), "it comes back", within=30)
 
 
 async def _pids(member: Member) -> list[int]:
-    return [s.pid for s in await member.server.logical.logical_slots() if s.pid is not None]
+    return [s.pid for s in await member.server.logical.failover_slots() if s.pid is not None]
 
 
 async def test_a_worker_that_waits_for_a_dead_primary_holds_up_no_promotion(box: Box) -> None:
@@ -193,7 +193,7 @@ async def test_a_worker_that_waits_for_a_dead_primary_holds_up_no_promotion(box:
     await two.server.slots.ensure_slots({one.slot: None, three.slot: None})
     await two.server.promotion.promote(2)
     assert asyncio.get_running_loop().time() - begun < 8.0  # a promotion is given up after 10
-    assert [(s.name, s.copy, s.whole) for s in await two.server.logical.logical_slots()] == [("cdc", True, True)]
+    assert [(s.name, s.synced, s.usable) for s in await two.server.logical.failover_slots()] == [("cdc", True, True)]
 
 
 async def test_a_deposed_primary_forgets_the_rows_it_kept(box: Box) -> None:

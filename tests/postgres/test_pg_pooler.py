@@ -100,7 +100,7 @@ async def test_a_primary_that_leaves_is_spared_logins(pooler: Pooler, monkeypatc
         raise Unavailable("nobody")
 
     monkeypatch.setattr("matriarch.agent.pooler.gate.LATER", 600.0)
-    monkeypatch.setattr(pooler.gate, "_meet", look)
+    monkeypatch.setattr(pooler.gate, "_connect", look)
     assert await pooler.gate.pause(1.0)
     await asyncio.sleep(0.3)
     pooler.gate.resume()
@@ -116,7 +116,7 @@ async def test_the_successor_of_a_primary_that_never_ends_is_found(
     assert await pooler.gate.pause(1.0)
     await two.server.promotion.promote(2)
     service.target = two
-    await eventually(lambda: pooler.gate.sees == "orders-2", "the successor is found")
+    await eventually(lambda: pooler.gate.connected_instance == "orders-2", "the successor is found")
 
 
 async def test_a_pause_waits_for_transactions_no_longer_than_its_limit(pooler: Pooler) -> None:
@@ -137,8 +137,8 @@ async def test_a_switchover_that_is_called_off_ends_no_transaction(pair: tuple[M
     await client.execute("BEGIN")
     await client.execute("INSERT INTO t VALUES (1)")
     assert not await pooler.gate.pause(0.3)
-    await pooler.gate.moved({two.address})
-    await pooler.gate.moved({one.address})
+    await pooler.gate.endpoints_changed({two.address})
+    await pooler.gate.endpoints_changed({one.address})
     pooler.gate.resume()
     await client.execute("COMMIT")
     assert await client.fetchval("SELECT count(*) FROM t") == 1
@@ -196,7 +196,7 @@ async def test_the_first_login_after_an_outage_succeeds(
     one, _ = pair
     service.target = None
     assert await one.server.lifecycle.stop("fast")
-    await eventually(lambda: not pooler.gate.held and pooler.gate.sees is None, "the hold is over")
+    await eventually(lambda: not pooler.gate.held and pooler.gate.connected_instance is None, "the hold is over")
     await pooler.console.query("SET query_wait_timeout = 1")
     with pytest.raises(asyncpg.PostgresError, match="query_wait_timeout"):
         await pooler.connect()
@@ -222,7 +222,7 @@ async def test_a_failover_cuts_off_who_waits_and_holds_the_rest(
     service.target = None
     await two.server.promotion.promote(2)
     service.target = two
-    await pooler.gate.moved({two.address})
+    await pooler.gate.endpoints_changed({two.address})
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await asyncio.wait_for(sleeping, 2.0)
     assert await asyncio.wait_for(idle.fetchval("SELECT current_setting('cluster_name')"), 5.0) == "orders-2"
@@ -245,7 +245,7 @@ async def test_a_crash_is_ridden_out(pair: tuple[Member, Member], service: Servi
     before = writers.done
     await two.server.promotion.promote(2)
     service.target = two
-    await pooler.gate.moved({two.address})
+    await pooler.gate.endpoints_changed({two.address})
     await eventually(lambda: writers.done > before + 40, "writes flow again")
     writers.stop = True
     await asyncio.gather(*work)

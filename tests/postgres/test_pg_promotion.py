@@ -16,7 +16,7 @@ from matriarch.agent.volume.old_timeline_cleanup import OldTimelineCleanup
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.disk_space import Space
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
-from matriarch.postgres.standby_names import NOBODY, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
 from matriarch.postgres.timeline import Switch, WalPosition, follows, history_file
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.unit.support.agent_fakes import FakeInstance
@@ -65,7 +65,7 @@ async def test_a_member_with_tombstones_starts_again(box: Box) -> None:
     for member in (two, three):
         await _promise(member)
     # dies between the tombstones and the promotion
-    await two.server.promotion._reserve(4, 5.0)
+    await two.server.promotion._reserve_timeline(4, 5.0)
     assert _histories(two) == {2, 3}
     two.kill()
     await two.server.lifecycle.start_standby(None)
@@ -218,13 +218,13 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     assert await one.server.lifecycle.stop("fast")
     result = await one.server.cloning.rewind(one.upstream(two))
     assert result.done, result.reason
-    await one.server.lifecycle.configure(replace(one.settings, standby_names=NOBODY))
+    await one.server.lifecycle.configure(replace(one.settings, standby_names=UNSATISFIABLE))
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
     await streaming(two, one)
     lsn = await two.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [one.name], 1)
     await eventually(lambda: _rows(one, [1, 2]), "the rows of the new line and no others")
-    assert await one.value("SHOW synchronous_standby_names") == NOBODY  # not what the source had
+    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE  # not what the source had
     assert (await one.server.following.vote_position()).timeline == 2
 
 
@@ -255,7 +255,7 @@ async def test_a_rewind_waits_for_the_first_checkpoint_of_its_source(box: Box) -
     await two.server.slots.ensure_slots({one.slot: None})
     await one.server.lifecycle.start_standby(None)
     assert await one.server.lifecycle.stop("fast")  # a rewind does both first
-    assert "first checkpoint" in await one.server.cloning.awaits_checkpoint(one.upstream(two))
+    assert "first checkpoint" in await one.server.cloning.rewind_blocker(one.upstream(two))
     os.kill(checkpointer, signal.SIGCONT)
     await eventually(lambda: _may_begin(one, two), "its checkpoint is done", within=30)
     assert await two.value("SELECT timeline_id FROM pg_control_checkpoint()") == 2
@@ -263,7 +263,7 @@ async def test_a_rewind_waits_for_the_first_checkpoint_of_its_source(box: Box) -
 
 
 async def _may_begin(one: Member, two: Member) -> bool:
-    return not await one.server.cloning.awaits_checkpoint(one.upstream(two))
+    return not await one.server.cloning.rewind_blocker(one.upstream(two))
 
 
 async def test_a_rewound_one_has_the_wal_in_which_its_checkpoint_began(box: Box) -> None:
@@ -378,27 +378,27 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
         volume=VolumeState(archive=None, space=Space(64 * small, 32 * small)),
     )
     keeper = OldTimelineCleanup(cast(Any, instance))
-    await keeper.look()
-    assert await one.server.datadir.former_segments() >= 6, "on a large volume nothing is done for it"
+    await keeper.poll()
+    assert await one.server.datadir.count_old_timeline_segments() >= 6, "on a large volume nothing is done for it"
     instance.volume.space = Space(small, small // 2)
     await one.sql("SELECT pg_create_physical_replication_slot('away', true)")
     for name in "abc":
         await one.sql("SELECT pg_switch_wal()")
         await one.sql(f"CREATE TABLE {name} ()")
     before = await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
-    await keeper.look()
+    await keeper.poll()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "a replica that is away needs it"
     await one.sql("SELECT pg_drop_replication_slot('away')")
     instance.volume.archive = {"pending": 9}
-    await OldTimelineCleanup(cast(Any, instance)).look()
+    await OldTimelineCleanup(cast(Any, instance)).poll()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "the archive has not kept up"
     instance.volume.archive = None
-    await OldTimelineCleanup(cast(Any, instance)).look()
-    assert await one.server.datadir.former_segments() <= 3
+    await OldTimelineCleanup(cast(Any, instance)).poll()
+    assert await one.server.datadir.count_old_timeline_segments() <= 3
     await one.sql("CREATE TABLE t ()")
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
 
 
 async def _former(member: Member, least: int) -> bool:
-    return await member.server.datadir.former_segments() >= least
+    return await member.server.datadir.count_old_timeline_segments() >= least

@@ -16,7 +16,7 @@ import pytest
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride, warnings
-from matriarch.postgres.standby_names import NOBODY, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 LOCAL = "127.0.0.1"  # from where the kernel lets connections to any loopback address come
@@ -31,12 +31,12 @@ async def test_names_are_in_force_for_every_new_session(box: Box) -> None:
     await one.server.quorum.set_standby_names(rule)
     assert await one.value("SHOW synchronous_standby_names") == rule
     await one.restart_agent()
-    await one.server.quorum.set_standby_names(NOBODY)
-    assert await one.value("SHOW synchronous_standby_names") == NOBODY
+    await one.server.quorum.set_standby_names(UNSATISFIABLE)
+    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE
     assert await _commit_waits(one)
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()  # the rule of the last set is what it begins with
-    assert await one.value("SHOW synchronous_standby_names") == NOBODY
+    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE
 
 
 @pytest.mark.parametrize("k", [1, 2])
@@ -98,8 +98,8 @@ async def test_the_probe_sees_what_show_does_not(box: Box) -> None:
     assert not await one.server.quorum.probe_sync_rep(timeout=0.3)
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)
-    await one.server.quorum.set_standby_names(NOBODY)
-    assert await one.value("SHOW synchronous_standby_names") == NOBODY
+    await one.server.quorum.set_standby_names(UNSATISFIABLE)
+    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE
     assert not await _commit_waits(one, within=10)
     assert not await one.server.quorum.probe_sync_rep(timeout=0.5)
     os.kill(checkpointer, signal.SIGCONT)
@@ -111,7 +111,7 @@ async def test_the_probe_sees_what_show_does_not(box: Box) -> None:
 
 @pytest.mark.core
 async def test_the_rule_holds_from_the_first_moment_of_a_start(box: Box) -> None:
-    one = await box.primary(names=NOBODY)
+    one = await box.primary(names=UNSATISFIABLE)
     assert await _commit_waits(one)
     one.kill()
     await one.server.lifecycle.start_primary()
@@ -119,7 +119,7 @@ async def test_the_rule_holds_from_the_first_moment_of_a_start(box: Box) -> None
 
 
 async def test_own_work_never_waits_for_voters(box: Box) -> None:
-    one = box.member(1, standby_names=NOBODY)
+    one = box.member(1, standby_names=UNSATISFIABLE)
     await one.server.datadir.initdb()
     await one.server.lifecycle.start_primary()
     async with asyncio.timeout(30):
@@ -233,7 +233,7 @@ def _sender(senders: list[WalSender], name: str) -> int:
 
 async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
     one = await box.primary()
-    assert await one.server.queries.lowered() == []
+    assert await one.server.queries.sync_commit_overrides() == []
     for statement in (
         'CREATE ROLE "Fast one" LOGIN',
         "CREATE ROLE plain LOGIN",
@@ -245,21 +245,21 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
         "ALTER DATABASE template1 SET synchronous_commit TO local",
     ):
         await one.sql(statement)
-    assert await one.server.queries.lowered() == [
+    assert await one.server.queries.sync_commit_overrides() == [
         SyncCommitOverride("", "template1", "local"),
         SyncCommitOverride('"Fast one"', "", "off"),
         SyncCommitOverride("plain", "postgres", "false"),
     ]
-    (first, *_) = warnings(await one.server.queries.lowered())
+    (first, *_) = warnings(await one.server.queries.sync_commit_overrides())
     await one.sql(first.rpartition(": ")[2])
-    assert len(await one.server.queries.lowered()) == 2, "what is said to undo it does"
+    assert len(await one.server.queries.sync_commit_overrides()) == 2, "what is said to undo it does"
     await one.sql("CREATE SUBSCRIPTION orders CONNECTION 'host=x' PUBLICATION p WITH (connect = false)")
-    assert len(await one.server.queries.lowered()) == 2, "it is not enabled"
+    assert len(await one.server.queries.sync_commit_overrides()) == 2, "it is not enabled"
     await one.sql("ALTER SUBSCRIPTION orders ENABLE")
-    (*_, last) = await one.server.queries.lowered()
+    (*_, last) = await one.server.queries.sync_commit_overrides()
     assert last == SyncCommitOverride("", "app", "off", "orders")
     await one.sql(warnings([last])[0].rpartition(": ")[2])
-    assert len(await one.server.queries.lowered()) == 2
+    assert len(await one.server.queries.sync_commit_overrides()) == 2
 
 
 @contextmanager

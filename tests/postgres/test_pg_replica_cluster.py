@@ -226,7 +226,7 @@ async def test_a_clean_stop_is_all_at_the_other_site_and_the_old_primary_follows
     assert position.lsn > control.checkpoint
 
     mount(one, mount_of_one)
-    await one.server.datadir.settle()
+    await one.server.datadir.recover_interrupted()
     await one.server.lifecycle.start_standby(None)
     assert await one.server.following.vote_position() == position  # nothing was written at this start
     with pytest.raises(Exception, match="read-only"):

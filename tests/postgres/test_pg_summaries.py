@@ -20,6 +20,7 @@ from matriarch.agent.config import Environment
 from matriarch.agent.election.leases import Leases
 from matriarch.agent.instance import Instance
 from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.state import GateState, SettingsState
 from matriarch.agent.tls import Tls
 from matriarch.agent.volume import summarizer
 from matriarch.agent.volume.summarizer import disable_for_promotion, disable_for_shutdown
@@ -57,7 +58,7 @@ async def test_a_summarizer_that_is_off_is_not_behind(box: Box) -> None:
     one = await box.primary(parameters={"shared_buffers": "16MB", "summarize_wal": "off"})
     await _write(one)
     assert one.children("walsummarizer") == []
-    assert await one.server.queries.unsummarized() is None
+    assert await one.server.queries.summarizer_lag() is None
 
 
 async def test_the_controller_is_told_and_a_peer_does_not_wait_for_it(
@@ -110,12 +111,12 @@ async def _write(member: Member) -> None:
 
 
 async def _near(member: Member) -> bool:
-    behind = await member.server.queries.unsummarized()
+    behind = await member.server.queries.summarizer_lag()
     return behind is not None and behind < SEGMENT_SIZE
 
 
 async def _far(member: Member) -> bool:
-    behind = await member.server.queries.unsummarized()
+    behind = await member.server.queries.summarizer_lag()
     return behind is not None and behind >= 3 * SEGMENT_SIZE
 
 
@@ -131,11 +132,11 @@ async def test_one_that_sleeps_after_an_error_is_gone_before_a_planned_stop(box:
         with ExitStack() as stopping:
             await disable_for_shutdown(here, "", stopping)  # type: ignore[arg-type]  # all that it needs of an instance
             assert one.children("walsummarizer") == []
-            assert not here.summarizes
+            assert not here.settings.summarizer_enabled
         assert not await one.server.repair.summarizer_failed()
     finally:
         folder.chmod(0o700)
-    assert here.summarizes
+    assert here.settings.summarizer_enabled
     await here.apply()
     await eventually(lambda: _near(one), "it has begun anew", within=AWAKE)
 
@@ -177,7 +178,7 @@ async def test_one_that_fails_does_not_hold_up_a_promotion(box: Box) -> None:
             await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
             await here.apply()
             await two.server.promotion.promote(2)
-        assert here.summarizes
+        assert here.settings.summarizer_enabled
 
 
 async def test_a_second_attempt_leaves_it_off(box: Box) -> None:
@@ -187,7 +188,7 @@ async def test_a_second_attempt_leaves_it_off(box: Box) -> None:
             with ExitStack() as promoting:
                 await disable_for_promotion(here, promoting)  # type: ignore[arg-type]  # all that it needs of an instance
                 await here.apply()
-                await two.server.repair.summarizer_gone()
+                await two.server.repair.wait_for_summarizer_exit()
         assert two.children("walsummarizer") == []
 
 
@@ -202,10 +203,11 @@ class _Here:
     """An instance, as far as its settings go."""
 
     def __init__(self, member: Member) -> None:
-        self.member, self.server, self.summarizes, self.door = member, member.server, True, "open"
+        self.member, self.server = member, member.server
+        self.settings, self.gate = SettingsState(), GateState("open")
 
     async def apply(self) -> None:
-        await self.server.lifecycle.configure(replace(self.member.settings, summarize=self.summarizes))
+        await self.server.lifecycle.configure(replace(self.member.settings, summarize=self.settings.summarizer_enabled))
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ import asyncpg
 import pytest
 
 from matriarch.postgres.config.preload import SYNC_WAIT
-from matriarch.postgres.standby_names import NOBODY, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)
@@ -25,7 +25,7 @@ async def one(box: Box) -> Member:
     """A primary whose commits wait for a standby that is not there yet."""
     member = await box.primary(preload=LIBRARIES)
     await member.sql("CREATE TABLE t (i int PRIMARY KEY, j text)", synchronous_commit="local")
-    await member.server.quorum.set_standby_names(NOBODY)
+    await member.server.quorum.set_standby_names(UNSATISFIABLE)
     assert await member.server.quorum.probe_sync_rep()
     return member
 
@@ -117,7 +117,7 @@ async def test_two_phase_commits_wait_and_are_lost_too(box: Box) -> None:
         parameters={"shared_buffers": "16MB", "max_prepared_transactions": "5"},
     )
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.quorum.set_standby_names(NOBODY)
+    await one.server.quorum.set_standby_names(UNSATISFIABLE)
     assert await one.server.quorum.probe_sync_rep()
     prepare = "BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'"
     await _cancel_in_the_wait(one, await one.connect(), prepare)
@@ -176,7 +176,7 @@ async def test_without_the_library_the_answer_is_a_success_with_a_warning(box: B
     """What it is there for; and the proof that the tests above can fail."""
     one = await box.primary()
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.quorum.set_standby_names(NOBODY)
+    await one.server.quorum.set_standby_names(UNSATISFIABLE)
     assert await one.server.quorum.probe_sync_rep()
     done = await _psql_cancelled(one)
     assert (done.returncode, "INSERT 0 1" in done.stdout) == (0, True)

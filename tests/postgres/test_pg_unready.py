@@ -22,7 +22,6 @@ from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import Switch, WalPosition
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.test_pg_fork import dies_in_the_middle_of_a_record
-from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -122,10 +121,10 @@ async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
     assert await member.server.lifecycle.stop("fast")
     await member.server.lifecycle.start_standby(None)
     said = await member.server.following.vote_position()
-    await eventually(member.server.waldump.sleeps_over, "it is at rest")
-    over = member.server.waldump.sleeps_over()
+    await eventually(member.server.waldump.awaited_segment, "it is at rest")
+    over = member.server.waldump.awaited_segment()
     assert over is not None
-    return said, await member.server.waldump.unasked_end(over[1])
+    return said, await member.server.waldump.find_end_of_wal(over[1])
 
 
 async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> None:

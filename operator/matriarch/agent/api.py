@@ -54,7 +54,7 @@ class Api:
         self._instance = instance
         self._tls = tls
         self._elect, self._won, self._switchover, self._restart = elect, won, switchover, restart
-        self._summaries = SummarizerLag(instance.server.queries.unsummarized)
+        self._summaries = SummarizerLag(instance.server.queries.summarizer_lag)
         self._runner: web.AppRunner | None = None
         self._probes: Probes | None = None
 
@@ -94,7 +94,7 @@ class Api:
     ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def handler(request: web.Request) -> web.StreamResponse:
             try:
-                self._admit(request, peers_only)
+                self._authorize(request, peers_only)
                 raw = await request.read()
                 body = json.loads(raw) if raw else {}
                 if not isinstance(body, dict):
@@ -111,7 +111,7 @@ class Api:
 
         return handler
 
-    def _admit(self, request: web.Request, peers_only: bool) -> None:
+    def _authorize(self, request: web.Request, peers_only: bool) -> None:
         name = _caller(request)
         cluster, _, number = name.rpartition("-")
         if cluster == self._instance.env.cluster and number.isdecimal():
@@ -149,7 +149,7 @@ class Api:
         """Create the member's replication slot before it clones, so that no WAL is recycled during the clone."""
         instance = self._instance
         member = Member(*body["member"])
-        if not instance.feeds:
+        if not instance.is_upstream:
             raise Unavailable(f"{instance.env.instance} is not the primary")
         if instance.config is None or member.instance not in instance.config.instances:
             raise Refused(f"{member.instance} is not an instance of the cluster's spec", reason="NotWanted")
@@ -157,7 +157,7 @@ class Api:
             upstream.grant_clone_permit(instance, member.instance)
         if body.get("done"):
             instance.primary.clone_permits.pop(member.instance, None)
-        await instance.server.slots.ensure_slots({slot_name(i): None for i in instance.others})
+        await instance.server.slots.ensure_slots({slot_name(i): None for i in instance.other_instances})
         return {"slot": slot_name(member.instance)}
 
     async def upstream(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
@@ -177,9 +177,9 @@ class Api:
                 f"a switchover to {self._instance.primary.switchover['to']} is in progress; wait until it finishes",
                 reason="Running",
             )
-        heir = await check_switchover_target(self._instance, str(body["to"]))
-        self._switchover(heir)
-        return {"to": heir.instance}
+        target = await check_switchover_target(self._instance, str(body["to"]))
+        self._switchover(target)
+        return {"to": target.instance}
 
     async def takeover(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
         return {"epoch": await take_over(self._instance, int(body["epoch"]))}
@@ -209,7 +209,10 @@ class Api:
             raise Refused(f"{instance.env.instance} is not the primary", reason="NotPrimary")
         if not instance.volume.archive or instance.volume.archive.get("error"):
             raise Refused(f"{instance.env.instance} is not archiving WAL", reason="NotArchiving")
-        at, status = time.time(), await instance.look()  # read the clock first; commit timestamps use the same one
+        at, status = (
+            time.time(),
+            await instance.poll_postgres(),
+        )  # read the clock first; commit timestamps use the same one
         if status is None or status.in_recovery:
             raise Unavailable(f"{instance.env.instance} does not accept writes yet")
         return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.quorum.end_segment())}

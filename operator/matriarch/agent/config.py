@@ -126,7 +126,7 @@ class ReplicaConfig:
         return self.host or (f"the archive {self.archive.prefix}" if self.archive is not None else "nothing")
 
     @property
-    def wish(self) -> promotion.PromotionRequest:
+    def promotion_request(self) -> promotion.PromotionRequest:
         return promotion.PromotionRequest(self.enabled, self.token, self.forced)
 
     def upstream(self, env: Environment) -> Upstream:
@@ -189,10 +189,10 @@ class ClusterConfig:
     archive_ready: bool = False
     """Start PostgreSQL so that archiving can be turned on later, but archive nothing yet."""
     closed_by: str = ""  # UID of the in-place Restore for which clients are refused
-    forget: tuple[str, ...] = ()  # UIDs of in-place Restores whose replaced data may be deleted
+    forget_replaced: tuple[str, ...] = ()  # UIDs of in-place Restores whose replaced data may be deleted
 
     @property
-    def wish(self) -> DesiredQuorum:
+    def desired_quorum(self) -> DesiredQuorum:
         return DesiredQuorum(self.instances, self.number, self.required, self.nonvoting, self.asynchronous)
 
     @property
@@ -226,7 +226,7 @@ class ClusterConfig:
                 archive=ArchiveSettings.parse(doc.get("archive")),
                 archive_ready=bool(doc.get("archive_ready", False)),
                 closed_by=str(doc.get("closed_by") or ""),
-                forget=tuple(map(str, doc.get("forget_replaced") or ())),
+                forget_replaced=tuple(map(str, doc.get("forget_replaced") or ())),
             )
         except (KeyError, TypeError, AttributeError) as e:
             raise ValueError(f"cannot parse the cluster configuration: {e!r}") from e

@@ -32,11 +32,11 @@ def adopt_config(instance: Instance, manifest: Mapping[str, Any]) -> None:
     instance.config_read.version = str(manifest["metadata"].get("resourceVersion") or "")
     if not instance.config_read.fresh:
         instance.config_read.fresh = True
-        instance.nudge()
+        instance.wake_loop()
     if config != instance.config:
         instance.config = config
         instance.files.keep_config(doc)
-        instance.nudge()
+        instance.wake_loop()
 
 
 async def fetch_config(instance: Instance) -> None:

@@ -23,14 +23,14 @@ class Console:
             self._descriptor = os.open("/proc/self/fd/2", os.O_WRONLY | os.O_NONBLOCK | os.O_APPEND | os.O_CLOEXEC)
         except OSError:
             self._descriptor = 2
-        self._room = select.poll()
-        self._room.register(self._descriptor, select.POLLOUT)
+        self._writable = select.poll()
+        self._writable.register(self._descriptor, select.POLLOUT)
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         line = f"{self._prefix}{text}" + (f" ({self._lost} lines were lost before this one)" if self._lost else "")
         raw = line.replace("\n", " ").encode("utf-8", "replace")[:4000] + b"\n"
         # If no separate description could be opened, polling for a page of free space is the best fallback.
-        ready = bool(self._room.poll(0))
+        ready = bool(self._writable.poll(0))
         sent = False
         if ready:
             with contextlib.suppress(OSError):

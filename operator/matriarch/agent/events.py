@@ -18,17 +18,17 @@ class EventReporter:
         self._instance = instance
         self._recorder = Recorder(instance.kube, "matriarch-agent", instance=instance.env.node)
 
-    async def tell(self, reason: str, message: str) -> None:
+    async def info(self, reason: str, message: str) -> None:
         """Record a Normal Event."""
-        if (about := self._about()) is not None:
+        if (about := self._involved_object()) is not None:
             await self._recorder.record(about, reason, message, kind="Normal")
 
     async def warn(self, reason: str, message: str) -> None:
         """Record a Warning Event."""
-        if (about := self._about()) is not None:
+        if (about := self._involved_object()) is not None:
             await self._recorder.record(about, reason, message, kind="Warning")
 
-    def _about(self) -> Object | None:
+    def _involved_object(self) -> Object | None:
         config, env = self._instance.config, self._instance.env
         if config is None or not config.uid:
             return None

@@ -85,7 +85,7 @@ class Instance:
     transitions: TransitionLogState = field(default_factory=TransitionLogState)
     control: asyncio.Lock = field(default_factory=asyncio.Lock)
     wake: asyncio.Event = field(default_factory=asyncio.Event)
-    _beats_due: tuple[bool, object, int] | None = None  # (heartbeats expected, (epoch, holder), since when)
+    _heartbeats_expected: tuple[bool, object, int] | None = None  # (heartbeats expected, (epoch, holder), since when)
     _sequence: int = 0
     _sent: HeartbeatState | None = None
 
@@ -100,12 +100,12 @@ class Instance:
         return self.me is not None and self.lease is not None and self.lease.holder == self.me
 
     @property
-    def api_away(self) -> bool:
+    def api_unavailable(self) -> bool:
         """Whether the API server is unavailable, as far as this instance knows. No election is possible then."""
-        return self.kube.is_away or self.leases.away
+        return self.kube.is_unavailable or self.leases.api_unavailable
 
     @property
-    def gives_way(self) -> bool:
+    def yields_leadership(self) -> bool:
         """Whether this instance, if it holds the Lease, lets another one be elected.
 
         It does so when PostgreSQL has failed to start for too long, or must not start because the volume is stale.
@@ -120,18 +120,18 @@ class Instance:
         )
 
     @property
-    def lets_in(self) -> bool:
+    def accepts_clients(self) -> bool:
         """Whether the running server, primary or standby, accepts clients."""
         runs = self.server_role in ("primary", "standby") and not self.standby.frozen_since
         return runs and self.settings.applied is not None and self.settings.applied[1] == "open"
 
     def is_frozen(self, replica: str) -> bool:
         """On the primary, return whether `replica` recently reported that PostgreSQL accepts no connections."""
-        told = self.primary.frozen_replicas.get(replica)
-        return told is not None and boottime() - told < BELIEVED_FOR
+        reported_at = self.primary.frozen_replicas.get(replica)
+        return reported_at is not None and boottime() - reported_at < BELIEVED_FOR
 
     @property
-    def others(self) -> list[str]:
+    def other_instances(self) -> list[str]:
         """The other instances for which WAL is retained here.
 
         An instance that is being removed stays in the list until another one has all data. It may be the only replica
@@ -144,7 +144,7 @@ class Instance:
         return sorted({*wanted, *named, *leaving} - {self.env.instance})
 
     @property
-    def feeds(self) -> bool:
+    def is_upstream(self) -> bool:
         """Whether the other instances clone and stream from this one: it is the primary or a designated primary."""
         if not self.is_holder or self.lease is None:
             return False
@@ -187,10 +187,10 @@ class Instance:
         A replica that is changed to cascading or delayed keeps them while it can still be elected, that is, until the
         primary has removed it from the voters.
         """
-        return not self.never_leads or (self.lease is not None and self.me in self.lease.voters)
+        return not self.is_nonvoting or (self.lease is not None and self.me in self.lease.voters)
 
     @property
-    def gives_feedback(self) -> bool:
+    def sends_feedback(self) -> bool:
         """Whether this replica sends hot standby feedback, which makes the primary retain old row versions.
 
         A delayed replica would retain them for its whole delay, so it sends feedback only while its copies of logical
@@ -199,16 +199,16 @@ class Instance:
         return not self.delay or self.copies_slots
 
     @property
-    def never_leads(self) -> bool:
+    def is_nonvoting(self) -> bool:
         """Whether this replica is delayed or cascading, and is therefore never promoted."""
         return self.config is not None and self.env.instance in self.config.nonvoting
 
-    def nudge(self) -> None:
+    def wake_loop(self) -> None:
         """Wake the main loop now."""
         self.wake.set()
 
     @contextlib.contextmanager
-    def wanted_stop(self) -> Iterator[None]:
+    def intentional_stop(self) -> Iterator[None]:
         """Mark an exit of PostgreSQL as intentional, and keep the loop from starting anything. May be nested."""
         self.postgres.stopping += 1
         try:
@@ -218,7 +218,7 @@ class Instance:
 
     # --- voting -----------------------------------------------------------------------------------------------
 
-    def sight(self) -> LeaderLiveness:
+    def leader_liveness(self) -> LeaderLiveness:
         """Return this member's view of whether the Lease holder is alive."""
         lease, view = self.lease, self.view
         assert lease is not None
@@ -227,12 +227,12 @@ class Instance:
         granted = view.granted_until if view.granted_epoch == lease.epoch else None
         now = boottime()
         due = lease.mode == "quorum" and self.me in lease.voters
-        if self._beats_due is None or self._beats_due[:2] != (due, (lease.epoch, holder)):
+        if self._heartbeats_expected is None or self._heartbeats_expected[:2] != (due, (lease.epoch, holder)):
             # On the first call, the start time of the heartbeat process shows how long it has been listening.
-            self._beats_due = (due, (lease.epoch, holder), 0 if self._beats_due is None else now)
+            self._heartbeats_expected = (due, (lease.epoch, holder), 0 if self._heartbeats_expected is None else now)
         return LeaderLiveness(
             now=now,
-            since=self._beats_due[2],
+            since=self._heartbeats_expected[2],
             started=view.started or self.election.quiet_since,
             granted_until=granted,
             fenced=peer.fenced if peer else 0,
@@ -247,9 +247,11 @@ class Instance:
         if self.lease.mode == "async":
             # An API server outage fences the primary. Afterwards it gets the first chance, as it has lost no data.
             seen = max(seen, self.leases.watched_since)
-        return Voter(self.me, self.lease, self.election.promised, self.sight(), self.unable(), renewal_seen=seen)
+        return Voter(
+            self.me, self.lease, self.election.promised, self.leader_liveness(), self.vote_blocker(), renewal_seen=seen
+        )
 
-    def unable(self) -> str:
+    def vote_blocker(self) -> str:
         """Return why this member cannot vote now, or an empty string if it can."""
         if self.busy:
             return f"{self.env.instance} is {self.busy}"
@@ -261,7 +263,7 @@ class Instance:
             return f"Restore {self.lease.filling.restore} is replacing the data"
         return ""
 
-    def not_by_a_copy(self, lease: LeaseState) -> str:
+    def data_discard_blocker(self, lease: LeaseState) -> str:
         """Return why the local data must not be rewound or re-cloned now, or an empty string if it may be.
 
         `lease` is the state on which the decision was based. The Lease may have been read for the first time, or have
@@ -281,25 +283,27 @@ class Instance:
             return f"a peer reports epoch {self.epoch_heard}, but the Lease is at epoch {lease.epoch}"
         return ""
 
-    async def look(self, *, timeout: float = 1.0) -> ServerStatus | None:
+    async def poll_postgres(self, *, timeout: float = 1.0) -> ServerStatus | None:
         """Poll PostgreSQL and record the result. Return None if it does not respond."""
         status = await self.server.queries.status(timeout=timeout)
         if status is not None:
             self.postgres.status = status
             self.postgres.system_identifier = status.system_identifier
-            before_promotion = status.in_recovery and self.server.handle.leads  # the query raced with the promotion
+            before_promotion = (
+                status.in_recovery and self.server.handle.is_primary
+            )  # the query raced with the promotion
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:
                 self.server_role = "standby" if status.in_recovery else "primary"
         return status
 
     async def position(self) -> WalPosition:
         """Return the end of this member's WAL, for elections. Raises Unavailable."""
-        with self.wanted_stop():  # removing an abandoned timeline restarts the standby
+        with self.intentional_stop():  # removing an abandoned timeline restarts the standby
             return await self.server.following.vote_position()
 
     # --- heartbeat --------------------------------------------------------------------------------------------
 
-    def _beat_role(self) -> Role:
+    def _heartbeat_role(self) -> Role:
         lease = self.lease
         if lease is None or self.me is None:
             return "none"
@@ -310,21 +314,21 @@ class Instance:
                 "holder"
                 if self.fencing.fenced_epoch < lease.epoch
                 and not self.fencing.heartbeats_stopped
-                and not self.gives_way
+                and not self.yields_leadership
                 else "none"
             )
         return "voter" if self.me in lease.voters else "none"
 
-    async def sync_beats(self) -> int:
+    async def sync_heartbeat(self) -> int:
         """Send the current state to the heartbeat process, and return the sequence number to wait for."""
         lease, me = self.lease, self.me
         if me is None or lease is None:
             return self._sequence + 1  # not a member yet: no heartbeats, no replies and no state to be in force
-        known = self.leases.fresh and (self.postgres.status is not None or self.gives_way)
+        known = self.leases.fresh and (self.postgres.status is not None or self.yields_leadership)
         if self._sent is None and self.server_role != "stopped" and not known:
             # The agent restarted while PostgreSQL kept running. The heartbeat process keeps its previous state.
             return self._sequence + 1
-        role = self._beat_role()
+        role = self._heartbeat_role()
         guard = self.fencing.guard_override or guard_of(lease)
         leads = role == "holder" and guard is not None
         wanted = HeartbeatState(
@@ -354,7 +358,7 @@ class Instance:
     async def arm(self, *, timeout: float = 1.0) -> None:
         """Start enforcing the fencing deadline. Raises Unavailable if that is not possible."""
         self.fencing.armed = True
-        sequence = await self.sync_beats()
+        sequence = await self.sync_heartbeat()
         if not await self.heartbeat.in_force(sequence, timeout):
             raise Unavailable("the heartbeat process did not apply the new state")
         until = boottime() + int(timeout * 1e9)
@@ -368,16 +372,16 @@ class Instance:
     async def disarm(self) -> None:
         """Stop enforcing the fencing deadline, once no server that needs fencing can acknowledge or serve reads."""
         self.fencing.armed = self.fencing.enforced = False
-        await self.sync_beats()
+        await self.sync_heartbeat()
         await self.supervisor.disarm()
 
-    def heard_since(self, start: int) -> int:
+    def voters_heard_since(self, start: int) -> int:
         """Count the voters heard from after `start`. If the Lease names no voters, count all peers."""
         voters = {v.instance for v in self.lease.voters} if self.lease is not None else set()
         heard = [p.instance for p in self.view.peers if p.heard is not None and p.heard > start]
         return sum(not voters or name in voters for name in heard)
 
-    def answering(self, within: int) -> int:
+    def responsive_voters(self, within: int) -> int:
         """On the primary, count the voters that answered a heartbeat sent within the last `within` ns."""
         lease = self.lease
         if lease is None:

@@ -26,7 +26,7 @@ from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.decide.ha import lease_changes, role, stale_volume
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.controldata import ControlData
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Loop:
         while True:
             instance.wake.clear()
             try:
-                pause = await self._once()
+                pause = await self._run_step()
                 self._failures = 0
             except asyncio.CancelledError:
                 raise
@@ -91,7 +91,7 @@ class Loop:
         log.warning("%s", what)
         return min(0.1 * 2.0 ** min(self._failures, 8), MAX_PAUSE)
 
-    async def _once(self) -> float:
+    async def _run_step(self) -> float:
         instance = self._instance
         if instance.config is None:
             instance.report.state, instance.report.reason = (
@@ -110,8 +110,8 @@ class Loop:
         if instance.server_role in ("primary", "standby"):
             last_good_config.record_good_start(instance)
         step = role.next_step(facts)
-        if (said := f"{step.kind} {step.why}") != self._last:
-            self._last = said
+        if (summary := f"{step.kind} {step.why}") != self._last:
+            self._last = summary
             log.info("%s%s", step.kind, f": {step.why}" if step.why else "")
         if step.kind != "lead":
             self.holder.leadership = None if instance.server_role != "primary" else self.holder.leadership
@@ -119,7 +119,7 @@ class Loop:
             instance.report.state = "waiting" if instance.report.state != "fenced" else "fenced"
             instance.report.reason = step.why
             return float((step.again_in or SECOND // 2) / SECOND)
-        acts: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step except `wait`
+        actions: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step except `wait`
             "initialize": self._initialize,
             "record-bootstrap": self._record_bootstrap,
             "clone": self._clone,
@@ -136,22 +136,22 @@ class Loop:
             "inherit": self.holder.inherit,
             "clone-source": self._clone_source,
             "record-copy": self._record_copy,
-            "take-place": self._take_place,
+            "take-place": self._record_incarnation,
             "follow-source": self._source.step,
         }
-        return await acts[step.kind]()
+        return await actions[step.kind]()
 
     async def _facts(self) -> role.RoleFacts:
         instance = self._instance
         if instance.server_role == "starting":
-            await instance.look()
+            await instance.poll_postgres()
         data: role.Data
         match instance.server_role:
             case "primary" | "standby" as running:
                 data = running
             case _:
                 data = await self._data()
-        await self._see_outdated(data)
+        await self._check_stale_volume(data)
         config = instance.config
         return role.RoleFacts(
             instance=instance.env.instance,
@@ -172,43 +172,43 @@ class Loop:
             claiming=instance.leases.claiming,
             epoch_seen=instance.leases.epoch_seen,
             quiet_since=instance.election.quiet_since,
-            told_since=(told := max(instance.leases.watched_since, instance.leases.read_since)),
-            heard=instance.heard_since(told),
-            filled_by=await self._filled_by(),
-            beside=await instance.server.restored.beside() if instance.server_role == "stopped" else (),
-            gives_way=instance.gives_way,
+            lease_known_since=(known_since := max(instance.leases.watched_since, instance.leases.read_since)),
+            heard=instance.voters_heard_since(known_since),
+            current_restore=await self._current_restore(),
+            staged_restores=await instance.server.restored.staged() if instance.server_role == "stopped" else (),
+            yields_leadership=instance.yields_leadership,
             outdated=instance.fencing.stale_reason,
-            api_away=instance.api_away,
+            api_unavailable=instance.api_unavailable,
             settled=instance.leases.settled,
-            following=instance.answering(SECOND),
+            following=instance.responsive_voters(SECOND),
         )
 
-    async def _see_outdated(self, data: role.Data) -> None:
+    async def _check_stale_volume(self, data: role.Data) -> None:
         """Check whether the Lease holder's volume is stale.
 
         The check also covers a standby, because a restored snapshot may predate this instance's promotion.
         """
         instance, lease = self._instance, self._instance.lease
         found, role_now = "", instance.server_role
-        rests = role_now in ("stopped", "standby") and data in ("primary", "standby")
-        if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and rests:
+        is_idle = role_now in ("stopped", "standby") and data in ("primary", "standby")
+        if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and is_idle:
             control = self._control if role_now == "stopped" else await instance.server.datadir.control_data()
             assert control is not None
             timeline = max(control.timeline, control.minimum_recovery_timeline)
             # WAL before the last checkpoint may have been removed normally.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
-            reaches = past or (lease.wal is not None and await instance.server.following.reaches(lease.wal.lsn))
+            reaches = past or (lease.wal is not None and await instance.server.following.contains_lsn(lease.wal.lsn))
             found = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
         if found != instance.fencing.stale_reason:
             instance.fencing.stale_reason = found
             log.warning("%s", found or "the volume is no longer considered stale")
-            await instance.sync_beats()  # stop the heartbeats, so that the voters start an election
+            await instance.sync_heartbeat()  # stop the heartbeats, so that the voters start an election
 
-    async def _filled_by(self) -> str:
+    async def _current_restore(self) -> str:
         lease = self._instance.lease
         if lease is None or lease.filling is None:
             return ""
-        return await self._instance.server.restored.filled_by()
+        return await self._instance.server.restored.current_restore()
 
     async def _data(self) -> role.Data:
         instance = self._instance
@@ -218,7 +218,7 @@ class Loop:
         except Corrupt as e:
             if lease is not None and lease.replacing:
                 return "broken"  # a Restore replaces the data, possibly because of this corruption
-            if not self._follower.doctor.unreadable(e):
+            if not self._follower.repair.unreadable(e):
                 raise
             return "broken"
         if control is None:
@@ -262,7 +262,7 @@ class Loop:
             with contextlib.suppress(MatriarchError, OSError):
                 await instance.routing.write(instance.lease.epoch, {"rw": [], "ro": [], "r": []}, timeout=1.0)
         async with instance.control:
-            with instance.wanted_stop():
+            with instance.intentional_stop():
                 await demotion.stop(instance, "a Restore is replacing the data", timeout=HALT_WAIT)
         self.holder.leadership = None
         return 0.0
@@ -276,7 +276,7 @@ class Loop:
         async with instance.control:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me, instance.standby.following = Member(instance.env.instance, made.id), None
-            await instance.server.restored.exchange(lease.filling.restore)
+            await instance.server.restored.swap_in(lease.filling.restore)
         log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)
         return 0.0
 
@@ -296,7 +296,7 @@ class Loop:
         await self._source.record_copy()
         return 0.0
 
-    async def _take_place(self) -> float:
+    async def _record_incarnation(self) -> float:
         await record_new_incarnation(self._instance)
         return 0.0
 
@@ -306,7 +306,7 @@ class Loop:
         instance = self._instance
         lease = instance.lease
         assert lease is not None
-        if (pause := await self._follower.doctor.examine(None)) is not None:
+        if (pause := await self._follower.repair.examine(None)) is not None:
             return pause
         async with instance.control:
             instance.server_role, instance.postgres.started_as_primary = "starting", False
@@ -315,7 +315,7 @@ class Loop:
             upstream = self._source.first_upstream() if source else self._follower.first_upstream(lease)
             line = lease.lineage if lease.promoting is None else ()
             instance.standby.has_followed = upstream is not None
-            await apply_before_start(instance, NOBODY, door=standby_gate_state(instance))
+            await apply_before_start(instance, UNSATISFIABLE, gate=standby_gate_state(instance))
             # Some standbys never accept connections without an upstream. The `follow` step attaches those.
             wait = START_WAIT if upstream is not None else ORPHAN_WAIT
             try:
@@ -326,6 +326,6 @@ class Loop:
                 if upstream is not None and lease.holder is not None and instance.server.postmaster() is not None:
                     instance.standby.following = self._source.key if source else (lease.holder, upstream.address)
                     log_transition(instance, "attach-source" if source else "attach")
-            await instance.look()
-        await instance.sync_beats()
+            await instance.poll_postgres()
+        await instance.sync_heartbeat()
         return 0.0

@@ -59,7 +59,7 @@ TLS_BUFFER = 32 * 1024
 async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
     """Return the in-place Restores whose replaced data is still here. On an error, assume that some data is."""
     try:
-        return await instance.server.restored.kept()
+        return await instance.server.restored.replaced()
     except (MatriarchError, OSError) as e:
         log.warning("cannot list the data that a Restore replaced: %s", e)
         return ("unknown",)
@@ -79,7 +79,7 @@ class Agent:
             tls,
             elect=self.elect_now.set,
             won=self._won,
-            switchover=lambda heir: self._spawn(self._switchover(heir)),
+            switchover=lambda target: self._spawn(self._switchover(target)),
             restart=lambda: self._spawn(self._restart()),
         )
 
@@ -90,7 +90,7 @@ class Agent:
 
     def _won(self, won: candidate.ElectionResult) -> None:
         self.loop.holder.won = won
-        self.instance.nudge()
+        self.instance.wake_loop()
 
     async def run(self) -> None:
         """Run until the supervisor requests termination of the Pod."""
@@ -113,12 +113,12 @@ class Agent:
             "canary": lambda: Canary(instance).watch(),
             "certificates": self._certificates,
             "designated primary": lambda: role_changes.keep_designated(instance),
-            "source archive": self.loop.source_archive.keep,
-            "archive": archiving.keep,
-            "disk space": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).keep,
-            "replaced data": ReplacedData(instance).keep,
-            "old timeline cleanup": OldTimelineCleanup(instance).keep,
-            "WAL summarizer": Summarizer(instance).keep,
+            "source archive": self.loop.source_archive.run,
+            "archive": archiving.run,
+            "disk space": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).run,
+            "replaced data": ReplacedData(instance).run,
+            "old timeline cleanup": OldTimelineCleanup(instance).run,
+            "WAL summarizer": Summarizer(instance).run,
         }
         tasks = [asyncio.create_task(keep_running(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
         try:
@@ -153,7 +153,7 @@ class Agent:
                     except MatriarchError as e:
                         log.error("cannot handle the exit of PostgreSQL: %s", e)
                         self.instance.report.reason = str(e)
-                    self.instance.nudge()
+                    self.instance.wake_loop()
 
     async def _guard(self) -> None:
         """Kill a deposed primary immediately, even while the main loop is waiting for something else."""
@@ -171,8 +171,8 @@ class Agent:
                 log.warning("%s holds the Lease at epoch %d: this instance is deposed", lease.holder, lease.epoch)
                 with contextlib.suppress(MatriarchError):
                     await demotion.depose(instance)
-            await instance.sync_beats()
-            instance.nudge()
+            await instance.sync_heartbeat()
+            instance.wake_loop()
 
     async def _candidacy(self) -> None:
         """Check for a failed primary on each heartbeat view and when one is overdue, and run an election if needed."""
@@ -182,8 +182,12 @@ class Agent:
             self.elect_now.clear()
             answer = candidate.should_start_election(instance, others_answering=1)
             wait = candidate.next_check_delay(answer, leads=instance.is_holder)
-            if instance.is_holder and instance.lease and instance.answering(MISSED) < len(instance.lease.voters):
-                instance.nudge()  # a voter missed a heartbeat, so its stream may have ended
+            if (
+                instance.is_holder
+                and instance.lease
+                and instance.responsive_voters(MISSED) < len(instance.lease.voters)
+            ):
+                instance.wake_loop()  # a voter missed a heartbeat, so its stream may have ended
             if instance.terminating or not answer.yes:
                 instance.election.refusal, instance.election.requested_candidate = (
                     candidate.refusal(instance, answer),
@@ -229,13 +233,13 @@ class Agent:
                 log.info("reloading TLS: the certificate changed")
             await self.instance.server.lifecycle.reload_tls()
 
-    async def _switchover(self, heir: Member) -> None:
+    async def _switchover(self, target: Member) -> None:
         try:
             lease = self.instance.lease
             follows = lease is not None and lease.mode == "follow"
-            await (role_changes.designate if follows else demotion.switchover)(self.instance, heir)
+            await (role_changes.designate if follows else demotion.switchover)(self.instance, target)
         except MatriarchError as e:
-            log.warning("switchover to %s failed: %s", heir.instance, e)
+            log.warning("switchover to %s failed: %s", target.instance, e)
 
     async def _restart(self) -> None:
         """Stop PostgreSQL cleanly. The main loop then starts it again by its usual rules."""
@@ -249,14 +253,14 @@ class Agent:
         stopping = contextlib.ExitStack()
         try:
             async with instance.control:
-                stopping.enter_context(instance.wanted_stop())
+                stopping.enter_context(instance.intentional_stop())
                 await demotion.stop(instance, "restarting", timeout=60.0)
         except MatriarchError as e:
             log.warning("restart failed: %s", e)
         finally:
             instance.busy = ""
             stopping.close()
-            instance.nudge()
+            instance.wake_loop()
 
 
 async def connect(env: Environment) -> tuple[Instance, Tls]:
@@ -281,7 +285,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     instance = Instance(
         env, files, kube, leases, supervisor, heartbeat, server, Routing(kube, env), peers, addresses=addresses
     )
-    await server.datadir.settle()
+    await server.datadir.recover_interrupted()
     if await _holds_data(server):
         known = await asyncio.to_thread(files.ensure_incarnation, env.claim_uid)
     instance.me = Member(env.instance, known.id) if known else None
@@ -291,17 +295,17 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     if server.postmaster() is not None:  # the agent restarted while PostgreSQL kept running
         instance.server_role = "starting"
         instance.fencing.armed = instance.fencing.enforced = (await supervisor.state()).armed
-        await instance.look(timeout=2.0)
+        await instance.poll_postgres(timeout=2.0)
     else:
         await forget_deadline(supervisor)
-    leases.noted = functools.partial(log_lease_change, instance)
+    leases.on_change = functools.partial(log_lease_change, instance)
     log_transition(instance, "start")
     return instance, tls
 
 
 async def forget_deadline(supervisor: SupervisorClient) -> None:
     """Disarm a deadline left by a previous agent whose PostgreSQL has exited. It would kill the coming recovery."""
-    if (await supervisor.state()).armed and await supervisor.end_others():
+    if (await supervisor.state()).armed and await supervisor.kill_others():
         await supervisor.disarm()
 
 

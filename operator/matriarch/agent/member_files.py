@@ -178,16 +178,16 @@ class MemberFiles:
         """Write the copy of the configuration if it has changed."""
         self._write_changed(CONFIG, config)
 
-    def doctor(self) -> dict[str, Any] | None:
+    def repair_history(self) -> dict[str, Any] | None:
         """Return the history of replica repairs, or None. An unreadable file counts as missing: it holds no promise."""
         try:
             return self._read(DOCTOR)
         except Corrupt:
             return None
 
-    def write_doctor(self, case: dict[str, Any]) -> None:
+    def write_repair_history(self, history: dict[str, Any]) -> None:
         """Write the repair history durably, so that a restarted agent does not repeat repairs that did not help."""
-        self._write_changed(DOCTOR, case)
+        self._write_changed(DOCTOR, history)
 
     def settings(self) -> dict[str, Any] | None:
         """Return the settings with which PostgreSQL last accepted connections, or None if missing or unreadable.
@@ -212,12 +212,12 @@ class MemberFiles:
                 return epoch
         raise self._corrupt(name, 'expected the key "epoch" with a non-negative integer')
 
-    def _write_epoch(self, name: str, epoch: int, word: str) -> None:
+    def _write_epoch(self, name: str, epoch: int, verb: str) -> None:
         # Serialize the writes. One whose caller timed out continues in its thread, and must not overwrite a later one.
         with self._epochs:
             known = self._read_epoch(name)
             if epoch < known:
-                raise Refused(f"Epoch {epoch} cannot be {word}: epoch {known} already is, and epochs never decrease.")
+                raise Refused(f"Epoch {epoch} cannot be {verb}: epoch {known} already is, and epochs never decrease.")
             if epoch > known:
                 self._write(name, {"epoch": epoch})
 
@@ -244,7 +244,7 @@ class MemberFiles:
 
     def _write(self, name: str, content: dict[str, Any]) -> None:
         if self._reserve is not None:
-            self._reserve.with_room(lambda: self._write_once(name, content))
+            self._reserve.retry_if_full(lambda: self._write_once(name, content))
         else:
             self._write_once(name, content)
 

@@ -12,7 +12,7 @@ from typing import get_args
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.logical_slots import synchronized_voters
-from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, Door, split_by_presence
+from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, GateMode, split_by_presence
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
 
@@ -24,7 +24,7 @@ NO_LIMIT = 1 << 50
 STORE_AWAY = 60.0  # seconds
 
 
-def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSettings:
+def server_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
     """Return the settings for the next start or reload. `names` is the `synchronous_standby_names` for a start."""
     config = instance.config
     assert config is not None
@@ -42,61 +42,63 @@ def server_settings(instance: Instance, names: str, *, door: Door) -> ServerSett
         if instance.lease
         else (),
         delay=config.delays.get(instance.env.instance, 0),
-        feedback=instance.gives_feedback,
+        feedback=instance.sends_feedback,
         read_only=instance.volume.space.writes_stopped,
         summarize=instance.settings.summarizer_enabled,
         superuser_access=config.superuser_access,
-        switches=_uses_archive_timeout(instance),
+        use_archive_timeout=_uses_archive_timeout(instance),
         archive="on" if config.archive is not None else "ready" if config.archive_ready else "off",
-        door=door,
+        gate=gate,
     )
 
 
-async def apply_config(instance: Instance, names: str, *, door: Door) -> None:
+async def apply_config(instance: Instance, names: str, *, gate: GateMode) -> None:
     """Apply the current configuration and the state of the connection gate to PostgreSQL. Raises Unavailable."""
     async with instance.settings.lock:
-        await _apply(instance, names, door)
+        await _apply(instance, names, gate)
 
 
-async def apply_before_start(instance: Instance, names: str, *, door: Door) -> None:
+async def apply_before_start(instance: Instance, names: str, *, gate: GateMode) -> None:
     """Apply the configuration before a start, regardless of what was applied earlier."""
     instance.settings.applied = None
-    await apply_config(instance, names, door=door)
+    await apply_config(instance, names, gate=gate)
 
 
-async def _apply(instance: Instance, names: str, door: Door) -> None:
+async def _apply(instance: Instance, names: str, gate: GateMode) -> None:
     config = instance.config
     if config is None:
         return
-    if door == "open" and config.closed_by:
-        door = "closed"
+    if gate == "open" and config.closed_by:
+        gate = "closed"
     space = instance.volume.space
     here = (
         space.total_bytes,
         space.writes_stopped,
         instance.settings.summarizer_enabled,
-        instance.gives_feedback,
+        instance.sends_feedback,
         _uses_archive_timeout(instance),
     )
-    wanted = (config, door, *here)
-    if instance.settings.applied == wanted and not instance.server.handle.held_up:
+    wanted = (config, gate, *here)
+    if instance.settings.applied == wanted and not instance.server.handle.limits_raised:
         return
-    only_the_door = instance.settings.applied in [(config, other, *here) for other in get_args(Door) if other != door]
+    only_gate_changed = instance.settings.applied in [
+        (config, other, *here) for other in get_args(GateMode) if other != gate
+    ]
     instance.settings.applied = None  # so that a failure below is retried
-    if only_the_door:  # fast path: clients must not wait for a full reconfiguration
-        await instance.server.lifecycle.set_door(door)
+    if only_gate_changed:  # fast path: clients must not wait for a full reconfiguration
+        await instance.server.lifecycle.set_gate(gate)
     else:
-        await instance.server.lifecycle.configure(server_settings(instance, names, door=door))
-    if door == "closed":
+        await instance.server.lifecycle.configure(server_settings(instance, names, gate=gate))
+    if gate == "closed":
         await _disconnect_clients(instance)
-    instance.gate.closed_by = config.closed_by if door == "closed" else ""
+    instance.gate.closed_by = config.closed_by if gate == "closed" else ""
     instance.settings.applied = wanted
 
 
 async def _disconnect_clients(instance: Instance) -> None:
     """Terminate all client sessions. This is best effort on a standby, which takes no writes and has other work."""
     try:
-        await instance.server.following.send_clients_away()
+        await instance.server.following.disconnect_clients()
     except Unavailable as e:
         if instance.server_role == "primary":
             raise
@@ -111,8 +113,10 @@ def _uses_archive_timeout(instance: Instance) -> bool:
     """
     if instance.volume.space.writes_stopped:
         return False
-    said = instance.volume.archive or {}
-    failing = said.get("failing_since") if said.get("pending") else None  # an error stays set until a file is stored
+    archive_status = instance.volume.archive or {}
+    failing = (
+        archive_status.get("failing_since") if archive_status.get("pending") else None
+    )  # an error stays set until a file is stored
     return failing is None or time.time() - float(failing) < STORE_AWAY
 
 

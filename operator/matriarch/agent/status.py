@@ -15,7 +15,7 @@ from matriarch.postgres.lsn import format_lsn
 
 async def instance_status(instance: Instance) -> dict[str, Any]:
     """Poll PostgreSQL and return the current status, within about a second."""
-    status = await instance.look() if instance.server_role in ("primary", "standby") else None
+    status = await instance.poll_postgres() if instance.server_role in ("primary", "standby") else None
     senders: list[WalSender] = []
     if status is not None:
         try:
@@ -42,7 +42,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "ready": is_ready(instance),
         "door": instance.gate.state if role == "primary" else "closed",
         "door_reason": instance.gate.reason,
-        "lets_in": instance.lets_in,
+        "lets_in": instance.accepts_clients,
         "closed_by": instance.gate.closed_by,
         "told_closed_by": instance.config.closed_by if instance.config else "",
         "timeline": status.timeline if status else 0,
@@ -51,7 +51,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "replayed_lsn": format_lsn(replayed or lsn),
         "lag_bytes": max(0, lsn - replayed) if role == "replica" else 0,
         "lag_seconds": (status.lag_seconds or 0.0) if status and role == "replica" else 0.0,
-        "api_away": instance.leases.away,
+        "api_away": instance.leases.api_unavailable,
         "epoch": lease.epoch if lease else 0,
         "holder": holder.instance if holder else "",
         "mode": lease.mode if lease else "alone",
@@ -112,7 +112,7 @@ def is_ready(instance: Instance) -> bool:
     if instance.server_role == "primary":
         return instance.is_holder and instance.gate.state == "open"
     streams = instance.standby.following is not None and instance.standby.stalled_since is None
-    follows = streams or instance.delay > 0 or instance.feeds
+    follows = streams or instance.delay > 0 or instance.is_upstream
     return instance.server_role == "standby" and follows and not instance.standby.frozen_since
 
 
@@ -123,7 +123,7 @@ def is_counted(instance: Instance) -> bool:
     stopped, none could become primary.
     """
     lease, config = instance.lease, instance.config
-    if lease is None or config is None or instance.is_holder or instance.never_leads:
+    if lease is None or config is None or instance.is_holder or instance.is_nonvoting:
         return True
     return config.number == 0 or lease.mode in ("async", "follow") or instance.me in lease.voters
 
@@ -168,6 +168,6 @@ def _disk(instance: Instance) -> dict[str, Any]:
 async def _logical(instance: Instance) -> list[str]:
     """Return the logical slots that would be usable here after a promotion."""
     try:
-        return sorted(s.name for s in await instance.server.logical.logical_slots() if s.whole)
+        return sorted(s.name for s in await instance.server.logical.failover_slots() if s.usable)
     except MatriarchError:
         return []

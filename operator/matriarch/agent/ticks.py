@@ -10,20 +10,20 @@ import asyncio
 TICK_INTERVAL = 0.1  # seconds per tick
 
 
-def until_tick(now: float, turns: int = 1) -> float:
-    """Return the seconds from `now` to the next whole multiple of `turns` ticks, which is the same for all callers.
+def until_tick(now: float, ticks: int = 1) -> float:
+    """Return the seconds from `now` to the next whole multiple of `ticks` ticks, which is the same for all callers.
 
     A multiple less than a tenth of a tick away is skipped, because a timer may fire slightly early and would then fire
     twice.
     """
-    every = turns * TICK_INTERVAL
+    every = ticks * TICK_INTERVAL
     left = every - now % every
     return left if left >= TICK_INTERVAL / 10 else left + every
 
 
-async def next_tick(turns: int = 1) -> None:
-    """Sleep until the next shared tick, which is at most about `turns` ticks away."""
-    await asyncio.sleep(until_tick(asyncio.get_running_loop().time(), turns))
+async def next_tick(ticks: int = 1) -> None:
+    """Sleep until the next shared tick, which is at most about `ticks` ticks away."""
+    await asyncio.sleep(until_tick(asyncio.get_running_loop().time(), ticks))
 
 
 async def sleep_aligned(seconds: float) -> None:

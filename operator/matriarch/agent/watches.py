@@ -27,11 +27,11 @@ async def watch_lease(instance: Instance) -> None:
             )
             continue
         try:
-            instance.leases.seen(obj)
+            instance.leases.observe(obj)
         except ValueError as e:
             log.error("%s", e)
             continue
-        instance.nudge()
+        instance.wake_loop()
 
 
 async def watch_config(instance: Instance) -> None:
@@ -65,34 +65,34 @@ async def watch_slices(instance: Instance) -> None:
             if labels["matriarch.dev/pooler"] == "rw":
                 instance.poolers[name] = tuple(a for e in obj.get("endpoints") or [] for a in e.get("addresses") or [])
             continue
-        instance.routing.seen(obj)
+        instance.routing.observe(obj)
         member = labels.get("matriarch.dev/instance")
         if member is None:
             continue
         addresses = [a for e in obj.get("endpoints") or [] for a in e.get("addresses") or []]
         if addresses and instance.addresses.get(member) != addresses[0]:
             instance.addresses[member] = addresses[0]
-            await instance.sync_beats()
-            instance.nudge()
+            await instance.sync_heartbeat()
+            instance.wake_loop()
 
 
-async def poll_lease(instance: Instance, *, every: float = 5.0, away: float = 1.0) -> None:
+async def poll_lease(instance: Instance, *, every: float = 5.0, retry_after: float = 1.0) -> None:
     """Read the Lease periodically in case the watch stalls, and whenever a peer reports a higher epoch.
 
-    `away` is the delay in seconds after a failed read. It is short because a primary that crashes while the API server
-    counts as unavailable recovers in place, however long that takes. An election is attempted only if its result can be
-    written to the Lease.
+    `retry_after` is the delay in seconds after a failed read. It is short because a primary that crashes while the API
+    server counts as unavailable recovers in place, however long that takes. An election is attempted only if its result
+    can be written to the Lease.
     """
-    told = 0
+    checked_epoch = 0
     while True:
-        due = boottime() + int((away if "api" in instance.report.warnings else every) * SECOND)
+        due = boottime() + int((retry_after if "api" in instance.report.warnings else every) * SECOND)
         while (left := due - boottime()) > 0:
-            await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, told, due))
-            if _is_behind(instance, told):
+            await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, checked_epoch, due))
+            if _is_behind(instance, checked_epoch):
                 await next_tick(2)  # the watch usually delivers it first, and a read now would slow clients down
-                if _is_behind(instance, told):
+                if _is_behind(instance, checked_epoch):
                     break
-        told = max((p.epoch for p in instance.view.peers), default=0)
+        checked_epoch = max((p.epoch for p in instance.view.peers), default=0)
         try:
             await instance.leases.read(wait=2.0)
             instance.report.warnings.pop("api", None)
@@ -104,14 +104,14 @@ async def poll_lease(instance: Instance, *, every: float = 5.0, away: float = 1.
             )
 
 
-def _reads_now(instance: Instance, told: int, due: int) -> bool:
+def _reads_now(instance: Instance, checked_epoch: int, due: int) -> bool:
     """Return whether a read is due. The boot-time clock is checked too, because timers stop during a suspend."""
-    return boottime() >= due or _is_behind(instance, told)
+    return boottime() >= due or _is_behind(instance, checked_epoch)
 
 
-def _is_behind(instance: Instance, told: int) -> bool:
+def _is_behind(instance: Instance, checked_epoch: int) -> bool:
     known = instance.lease.epoch if instance.lease else 0
-    return any(p.epoch > max(known, told) for p in instance.view.peers)
+    return any(p.epoch > max(known, checked_epoch) for p in instance.view.peers)
 
 
 async def keep_running(name: str, work: Callable[[], asyncio.Future[None]], *, longest: float = 5.0) -> None:

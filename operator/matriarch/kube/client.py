@@ -39,14 +39,19 @@ class Kube:
     """A client for one API server. Concurrent tasks can share it, but only on the event loop of its first call."""
 
     def __init__(
-        self, where: Connection, *, timeout: float = 10.0, writes: float | None = None, manager: str = "matriarch"
+        self,
+        server_connection: Connection,
+        *,
+        timeout: float = 10.0,
+        writes: float | None = None,
+        manager: str = "matriarch",
     ) -> None:
-        self._where = where
+        self._connection = server_connection
         self._manager = {"fieldManager": manager}
         self._timeout = timeout
-        self._writes = writes or timeout
+        self._write_timeout = writes or timeout
         self._session: aiohttp.ClientSession | None = None
-        self._away_at = 0
+        self._unavailable_at = 0
         self._cut_at = 0  # when a watch was first dropped since the last successful response
         self._answered_at = 0
 
@@ -72,28 +77,28 @@ class Kube:
         return cls(connection(kubeconfig, context), timeout=timeout, writes=writes, manager=manager)
 
     @property
-    def away_at(self) -> int:
+    def unavailable_at(self) -> int:
         """The CLOCK_BOOTTIME time in nanoseconds at which a call or watch last got no response, or 0 if none has.
 
         A dropped watch is disregarded if the server responds within a second, because load balancers drop idle
         connections.
         """
-        return max(self._away_at, self._cut_at)
+        return max(self._unavailable_at, self._cut_at)
 
     @property
-    def is_away(self) -> bool:
+    def is_unavailable(self) -> bool:
         """Whether the API server is unreachable: no call has succeeded since the last one that got no response."""
-        return self.away_at > self._answered_at
+        return self.unavailable_at > self._answered_at
 
     @property
     def impersonates(self) -> bool:
         """Whether the kubeconfig impersonates a user other than the authenticated one."""
-        return bool(self._where.credentials.impersonation)
+        return bool(self._connection.credentials.impersonation)
 
     @property
     def namespace(self) -> str:
         """The namespace of the Pod, or of the kubeconfig's context."""
-        return self._where.namespace
+        return self._connection.namespace
 
     async def get(self, kind: str, namespace: str | None, name: str, *, timeout: float | None = None) -> Object | None:
         """Return the object from a consistent read, or None if it does not exist."""
@@ -284,7 +289,7 @@ class Kube:
             self._cut_at = self._cut_at or time.clock_gettime_ns(_CLOCK)
             raise Unavailable(f"watch {path}: {e}") from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
-            raise self._away(f"watch {path}: {type(e).__name__} {e}".strip()) from e
+            raise self._record_unavailable(f"watch {path}: {type(e).__name__} {e}".strip()) from e
 
     async def close(self) -> None:
         """Close all connections. Running watches end with an error."""
@@ -310,7 +315,7 @@ class Kube:
         timeout: float | None,
     ) -> Object:
         if timeout is None:
-            timeout = self._timeout if method == "GET" else self._writes
+            timeout = self._timeout if method == "GET" else self._write_timeout
         try:
             # Unlike aiohttp's own timeout, this also covers credential plugins and DNS.
             async with asyncio.timeout(timeout):
@@ -325,12 +330,12 @@ class Kube:
                     parsed: Object = json.loads(await answer.read())
                     return parsed
         except TimeoutError as e:
-            raise self._away(f"{method} {path}: no answer within {timeout:g} s") from e
+            raise self._record_unavailable(f"{method} {path}: no answer within {timeout:g} s") from e
         except (aiohttp.ClientError, OSError, ValueError) as e:
-            raise self._away(f"{method} {path}: {type(e).__name__} {e}".strip()) from e
+            raise self._record_unavailable(f"{method} {path}: {type(e).__name__} {e}".strip()) from e
 
-    def _away(self, why: str) -> Unavailable:
-        self._away_at = time.clock_gettime_ns(_CLOCK)
+    def _record_unavailable(self, why: str) -> Unavailable:
+        self._unavailable_at = time.clock_gettime_ns(_CLOCK)
         return Unavailable(why)
 
     async def _send(
@@ -344,29 +349,31 @@ class Kube:
         content_type: str = "application/json",
     ) -> aiohttp.ClientResponse:
         """Send a request and return a successful response with its body unread. Raise for any other status."""
-        where = self._where
+        server_connection = self._connection
         if self._session is None or self._session.closed:
-            connector = aiohttp.TCPConnector(ssl=where.tls if where.tls is not None else False, limit=0)
+            connector = aiohttp.TCPConnector(
+                ssl=server_connection.tls if server_connection.tls is not None else False, limit=0
+            )
             headers = {"User-Agent": "matriarch", "Accept": "application/json"}
-            self._session = aiohttp.ClientSession(connector=connector, headers=headers, proxy=where.proxy)
+            self._session = aiohttp.ClientSession(connector=connector, headers=headers, proxy=server_connection.proxy)
         data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
         answer: aiohttp.ClientResponse
         for attempt in range(2):
-            identity = await where.credentials.headers(fresh=attempt > 0)
+            identity = await server_connection.credentials.headers(fresh=attempt > 0)
             answer = await self._session.request(
                 method,
-                where.server + path,
+                server_connection.server + path,
                 params=query,
                 data=data,
                 headers=identity if data is None else [*identity, ("Content-Type", content_type)],
                 timeout=limits,
-                server_hostname=where.server_name,
+                server_hostname=server_connection.server_name,
                 allow_redirects=False,
             )
             if answer.status < 300:
                 self._answered_at = time.clock_gettime_ns(_CLOCK)
                 if self._answered_at - self._cut_at > _SOON:
-                    self._away_at = self.away_at
+                    self._unavailable_at = self.unavailable_at
                 self._cut_at = 0
                 return answer
             async with answer:

@@ -24,14 +24,14 @@ This setting also limits origins, and a copy of the source does not start if it 
 _UNLOGGED = re.compile(r'could not create file "[^"]+": File exists')
 
 
-def unlogged_in_the_way(said: str) -> bool:
+def unlogged_in_the_way(error_output: str) -> bool:
     """Return whether the log shows that recovery failed on a leftover file of an unlogged relation.
 
     This happens if the backup was taken while an index on an unlogged table was being built. The index file is in the
     backup, but the init fork that marks it as unlogged arrives only through replay. PostgreSQL resets unlogged
     relations at the end of recovery, and fails because the file exists. The next start removes the file (reinit.c).
     """
-    return _UNLOGGED.search(said) is not None
+    return _UNLOGGED.search(error_output) is not None
 
 
 def restored_by(text: str) -> str:

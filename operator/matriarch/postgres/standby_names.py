@@ -10,7 +10,7 @@ from matriarch.common.errors import Refused
 
 # No member can match this name, because voters' application names end in a hexadecimal incarnation. Every commit
 # therefore waits, which is correct for a cluster that requires voters and has none.
-NOBODY = "ANY 1 (nobody)"
+UNSATISFIABLE = "ANY 1 (nobody)"
 
 _VALUE = re.compile(r"ANY\s+(\d+)\s*\((.*)\)", re.IGNORECASE | re.DOTALL)
 _NAME = re.compile(r'\s*(?:"((?:[^"]|"")+)"|([A-Za-z_][A-Za-z0-9_$]*))\s*(?:,|$)')
@@ -25,7 +25,7 @@ class Quorum:
 
 
 def render_names(k: int, names: Iterable[str]) -> str:
-    """Return the setting for `k` of `names`. It is empty for k = 0, and otherwise `NOBODY` if there are no names.
+    """Return the setting for `k` of `names`. It is empty for k = 0, and otherwise `UNSATISFIABLE` without names.
 
     Names are quoted because they contain hyphens, and sorted so that equal quorums have equal text. Raise Refused if
     `k` is out of range.
@@ -34,7 +34,7 @@ def render_names(k: int, names: Iterable[str]) -> str:
     if k == 0:
         return ""
     if not wanted:
-        return NOBODY
+        return UNSATISFIABLE
     if not 0 < k <= len(wanted):
         msg = f"{k} of {len(wanted)} voters can never acknowledge a commit; choose a number from 1 to {len(wanted)}"
         raise Refused(msg, reason="InvalidQuorum")
@@ -71,7 +71,7 @@ def combine_quorums(first: str, second: str) -> str:
     if not a.k or not b.k:
         return first if a.k else second
     names, k = a.names & b.names, max(a.k, b.k)
-    return render_names(k, names) if len(names) >= k else NOBODY
+    return render_names(k, names) if len(names) >= k else UNSATISFIABLE
 
 
 def _quote(name: str) -> str:

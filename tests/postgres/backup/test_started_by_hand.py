@@ -18,7 +18,7 @@ from matriarch.engines.postgresql.basebackup import backup
 from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.server import Server
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.backup.test_physical_cli import matriarch
 from tests.postgres.backup.test_stand_alone import decrypt
@@ -53,8 +53,10 @@ async def backed_up(box: Box, folder: Path) -> None:
     """With all that the agent gives a primary; what it names outside of its data is gone afterwards."""
     member = await box.primary(preload=(SYNC_WAIT, DOOR, "pg_stat_statements"), archive="on")
     await member.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
-    await member.server.quorum.set_standby_names(NOBODY)
-    await member.server.lifecycle.configure(replace(member.settings, standby_names=NOBODY, read_only=True, delay=3600))
+    await member.server.quorum.set_standby_names(UNSATISFIABLE)
+    await member.server.lifecycle.configure(
+        replace(member.settings, standby_names=UNSATISFIABLE, read_only=True, delay=3600)
+    )
     where = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
     request = PhysicalBackupRequest(
         store=local(folder), server=Server.from_url(where), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY

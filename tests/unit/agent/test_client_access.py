@@ -13,7 +13,7 @@ from matriarch.agent.settings import apply_config
 from matriarch.agent.state import GateState, SettingsState, VolumeState
 from matriarch.agent.volume.disk_space import Space
 from matriarch.common.errors import Unavailable
-from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.preload import GateMode
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 DOCUMENT: dict[str, Any] = {
@@ -28,21 +28,21 @@ DOCUMENT: dict[str, Any] = {
 class Server(FakeServer):
     """Somebody stays for as many looks as `stays` says."""
 
-    held_up = False
+    limits_raised = False
 
     def __init__(self, stays: int = 0) -> None:
-        self.door: Door = "waits"
+        self.door: GateMode = "waits"
         self.did: list[str] = []
         self.stays = stays
 
-    async def set_door(self, door: Door) -> None:
+    async def set_gate(self, door: GateMode) -> None:
         self.door = door
         self.did.append(door)
 
-    async def configure(self, door: Door) -> None:
-        await self.set_door(door)
+    async def configure(self, door: GateMode) -> None:
+        await self.set_gate(door)
 
-    async def send_clients_away(self) -> None:
+    async def disconnect_clients(self) -> None:
         self.did.append("send away")
         if self.stays:
             self.stays -= 1
@@ -51,7 +51,7 @@ class Server(FakeServer):
 
 @pytest.fixture(autouse=True)
 def _only_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settings, "server_settings", lambda _instance, _names, *, door: door)
+    monkeypatch.setattr(settings, "server_settings", lambda _instance, _names, *, gate: gate)
 
 
 def instance(server: Server, closed_by: str = "") -> Any:
@@ -60,7 +60,7 @@ def instance(server: Server, closed_by: str = "") -> Any:
         server=server,
         settings=SettingsState(applied=None, lock=asyncio.Lock(), summarizer_enabled=True),
         volume=VolumeState(space=Space(), archive=None),
-        gives_feedback=True,
+        sends_feedback=True,
         gate=GateState(closed_by=""),
         server_role="primary",
     )
@@ -70,47 +70,47 @@ async def test_it_is_said_only_once_nobody_is_left() -> None:
     server = Server(stays=1)
     one = instance(server, "r1")
     with pytest.raises(Unavailable):
-        await apply_config(one, "", door="open")
+        await apply_config(one, "", gate="open")
     assert (server.door, one.gate.closed_by) == ("closed", "")
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert one.gate.closed_by == "r1"
     server.did.clear()
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert server.did == [], "nothing changed"
 
 
 async def test_a_standby_goes_on_while_a_reader_does_not_end() -> None:
     one = instance(Server(stays=1), "r1")
     one.server_role = "standby"
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert one.gate.closed_by == "r1"
 
 
 async def test_what_failed_is_done_again() -> None:
     server = Server(stays=1)
     one = instance(server)
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     one.config = instance(server, "r1").config
     with pytest.raises(Unavailable):
-        await apply_config(one, "", door="open")
+        await apply_config(one, "", gate="open")
     one.config = instance(server).config
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert (server.did[-1], one.gate.closed_by) == ("open", ""), "it is taken for open although it was closed"
 
 
 async def test_a_door_that_is_shut_anyhow_stays_as_it_is() -> None:
     server = Server()
     one = instance(server, "r1")
-    await apply_config(one, "", door="waits")
+    await apply_config(one, "", gate="waits")
     assert (server.did, one.gate.closed_by) == (["waits"], "")
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert (server.did, one.gate.closed_by) == (["waits", "closed", "send away"], "r1")
 
 
 async def test_it_opens_when_the_restore_is_over() -> None:
     server = Server()
     one = instance(server, "r1")
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     one.config = instance(server).config
-    await apply_config(one, "", door="open")
+    await apply_config(one, "", gate="open")
     assert (server.did[-1], one.gate.closed_by) == ("open", "")

@@ -33,7 +33,7 @@ class World:
             files=SimpleNamespace(keep_config=lambda _: None),
             is_holder=True,
             kube=self,
-            nudge=lambda: None,
+            wake_loop=lambda: None,
         )
         config_reader.adopt_config(self.instance, manifest(1))
 

@@ -40,9 +40,9 @@ def test_one_that_has_only_begun_keeps_the_time_for_it() -> None:
 
 
 def test_an_agent_that_does_not_read_is_told_as_soon_as_it_does() -> None:
-    heartbeat: Any = SimpleNamespace(_agent=SimpleNamespace(idle=False), _pulse=SimpleNamespace(changed=False))
-    Heartbeat._tell_agent(heartbeat, 5)
-    assert heartbeat._pulse.changed
+    heartbeat: Any = SimpleNamespace(_agent=SimpleNamespace(idle=False), _detector=SimpleNamespace(changed=False))
+    Heartbeat._notify_agent(heartbeat, 5)
+    assert heartbeat._detector.changed
 
 
 class Supervisor:
@@ -53,7 +53,7 @@ class Supervisor:
     async def state(self) -> Any:
         return SimpleNamespace(armed=self.armed)
 
-    async def end_others(self) -> bool:
+    async def kill_others(self) -> bool:
         self.calls.append("end")
         return self._ends
 

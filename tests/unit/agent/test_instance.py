@@ -53,23 +53,23 @@ async def test_the_role_by_a_look(was: str, in_recovery: bool, leads: bool, is_n
     async def look(**_: object) -> Any:
         return status
 
-    made = instance(FakeServer(status=look, leads=leads))
+    made = instance(FakeServer(status=look, is_primary=leads))
     made.server_role = was  # type: ignore[assignment]
-    assert await made.look() is status
+    assert await made.poll_postgres() is status
     assert made.server_role == is_now
 
 
 def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
     made = instance(FakeServer())
-    assert made.not_by_a_copy(LEASE) == ""
+    assert made.data_discard_blocker(LEASE) == ""
     made.leases.fresh = False
-    assert "has not been read" in made.not_by_a_copy(LEASE)
+    assert "has not been read" in made.data_discard_blocker(LEASE)
     made.leases.fresh = True
     made.heartbeat.view = FakeInstance(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
-    assert "reports epoch 4" in made.not_by_a_copy(LEASE)
+    assert "reports epoch 4" in made.data_discard_blocker(LEASE)
     made.leases.state = newer = replace(LEASE, epoch=4)
-    assert "has changed" in made.not_by_a_copy(LEASE), "it was read while something was decided by the copy"
-    assert made.not_by_a_copy(newer) == ""
+    assert "has changed" in made.data_discard_blocker(LEASE), "it was read while something was decided by the copy"
+    assert made.data_discard_blocker(newer) == ""
 
 
 @pytest.mark.parametrize(
@@ -87,4 +87,4 @@ def test_a_replica_that_is_late_holds_up_no_vacuum(
     made = instance(FakeServer())
     made.me, made.config = ME, ClusterConfig(1, ("orders-1",), 0, required=False, **wish)
     made.leases.state = replace(LEASE, voters=(ME,) if votes else ())
-    assert (made.copies_slots, made.gives_feedback) == (copies, feedback)
+    assert (made.copies_slots, made.sends_feedback) == (copies, feedback)

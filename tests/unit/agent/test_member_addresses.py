@@ -42,9 +42,9 @@ async def test_an_address_goes_with_its_member(events: list[tuple[str, dict[str,
         addresses={},
         poolers={},
         config=SimpleNamespace(instances=("orders-1", "orders-2")),
-        sync_beats=sync_beats,
-        nudge=lambda: None,
-        routing=SimpleNamespace(seen=lambda _: None),
+        sync_heartbeat=sync_beats,
+        wake_loop=lambda: None,
+        routing=SimpleNamespace(observe=lambda _: None),
     )
     await watch_slices(instance)
     assert instance.addresses == known

@@ -44,7 +44,7 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 def test_a_replica_counts_when_it_votes(lease: LeaseState | None, config: ClusterConfig | None, counted: bool) -> None:
     never_leads = config is not None and "orders-2" in config.nonvoting
     holder = lease is not None and lease.holder == B
-    instance: Any = FakeInstance(lease=lease, config=config, me=B, is_holder=holder, never_leads=never_leads)
+    instance: Any = FakeInstance(lease=lease, config=config, me=B, is_holder=holder, is_nonvoting=never_leads)
     assert is_counted(instance) == counted
 
 
@@ -55,14 +55,14 @@ def test_its_probe_says_so_while_its_status_stays() -> None:
         config=TWO,
         me=B,
         is_holder=False,
-        never_leads=False,
+        is_nonvoting=False,
         terminating=False,
         busy="",
         postgres=PostgresState(status=object()),
         server_role="standby",
         standby=StandbyState(following=(C, "192.0.2.1"), stalled_since=None, frozen_since=0),
         delay=0,
-        feeds=False,
+        is_upstream=False,
         report=StatusReport(reason=""),
         gate=GateState(reason=""),
     )

@@ -35,7 +35,7 @@ def test_not_while_they_would_have_to_stay(archive: dict[str, Any] | None, stopp
 @pytest.mark.parametrize(("switches", "says"), [(True, "'45s'"), (False, "'0'")])
 def test_the_rest_of_the_archive_stays_as_it_is(switches: bool, says: str) -> None:
     text = render_main(
-        ServerSettings(archive="on", switches=switches), instance="a-1", socket_dir="/run", tls_folder="/tls"
+        ServerSettings(archive="on", use_archive_timeout=switches), instance="a-1", socket_dir="/run", tls_folder="/tls"
     )
     assert f"archive_timeout = {says}" in text
     assert "archive_mode = 'always'" in text

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
-from matriarch.postgres.standby_names import NOBODY, Quorum, combine_quorums, parse_names, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, Quorum, combine_quorums, parse_names, render_names
 
 
 def test_the_same_rule_is_the_same_text() -> None:
@@ -17,8 +17,8 @@ def test_the_same_rule_is_the_same_text() -> None:
 
 
 def test_without_voters_everybody_waits() -> None:
-    assert render_names(1, []) == NOBODY
-    assert parse_names(NOBODY) == Quorum(1, frozenset())
+    assert render_names(1, []) == UNSATISFIABLE
+    assert parse_names(UNSATISFIABLE) == Quorum(1, frozenset())
 
 
 def test_nobody_is_asked_only_with_number_zero() -> None:

@@ -10,7 +10,7 @@ from typing import get_args
 import pytest
 
 from dev.host import PROJECT
-from matriarch.decide.instance.replica_repair import Ailment
+from matriarch.decide.instance.replica_repair import Fault
 
 ROOT = PROJECT
 PAGE = (ROOT / "docs/reference/conditions.md").read_text()
@@ -43,7 +43,7 @@ def _made(node: ast.AST) -> Iterator[str]:
 EVENTS = {"SwitchedOver", "SwitchoverAborted"}  # reasons of Events, and "Invalid", which is the API server's own
 
 
-@pytest.mark.parametrize("reason", sorted({*reasons(), *get_args(Ailment)} - EVENTS - {"Invalid"}))
+@pytest.mark.parametrize("reason", sorted({*reasons(), *get_args(Fault)} - EVENTS - {"Invalid"}))
 def test_it_is_explained(reason: str) -> None:
     assert f"`{reason}`" in PAGE
 

@@ -305,7 +305,7 @@ async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.M
     assert ENVIRONMENT.startswith("MATRIARCH_")
     instance = an_instance(tmp_path, wish)
     archiving = ArchiverProcess(instance, str(tmp_path / "s"))
-    task = asyncio.create_task(archiving.keep())
+    task = asyncio.create_task(archiving.run())
     try:
         await until(lambda: instance.volume.archive is not None and instance.volume.archive["leads"])
         first = archiving._process

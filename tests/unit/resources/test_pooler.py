@@ -255,14 +255,14 @@ async def test_files_that_could_not_be_read_again_are_tried_again(tmp_path: Path
 
     file.write_text("old")
     mounted = Mounted([file], reload)
-    await mounted.look()
+    await mounted.poll()
     assert read == []
     file.write_text("new")
     os.utime(file, ns=(1, 1))
     with pytest.raises(Unavailable):
-        await mounted.look()
+        await mounted.poll()
     for _ in range(2):
-        await mounted.look()
+        await mounted.poll()
     assert read == ["new"]
 
 
@@ -283,7 +283,7 @@ async def test_readers_find_a_pooler_that_met_the_replica_before(monkeypatch: py
     monkeypatch.setattr("matriarch.agent.pooler.main.first_login", first_login)
     env = Environment("orders", "prod", "ro")
     pod = SimpleNamespace(
-        env=env, gate=None, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), led=None
+        env=env, gate=None, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), endpoints=None
     )
     await Process._service(pod)  # type: ignore[arg-type]  # all that it looks at
     assert done == ["RECONNECT", "login", "RECONNECT"]

@@ -46,7 +46,7 @@ class Api:
         )
 
     @property
-    def is_away(self) -> bool:
+    def is_unavailable(self) -> bool:
         return self.down
 
     @property
@@ -89,7 +89,7 @@ class Beats:
 class Postgres(FakeServer):
     """A standby whose WAL ends at `lsn`."""
 
-    leads = False
+    is_primary = False
 
     def __init__(self, lsn: int) -> None:
         self.lsn, self.cut, self.readers = lsn, False, True
@@ -136,7 +136,7 @@ class Herd:
             server_role="standby",
             election=ElectionState(quiet_since=1),
         )
-        made.leases.seen(self.api.object)
+        made.leases.observe(self.api.object)
         return made
 
     async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:

@@ -28,26 +28,28 @@ class Ballot:
     position: WalPosition
     replayed: int  # LSN, or 0 if not reported, as by older agents
     epoch: int  # epoch of the Lease that the voter knows
-    last_sign: int | None  # its last heartbeat from the primary, in local boot time; never earlier than the real one
+    last_heartbeat: (
+        int | None
+    )  # its last heartbeat from the primary, in local boot time; never earlier than the real one
 
 
 def parse_ballot(doc: dict[str, Any], member: Member) -> Ballot:
     """Parse the response of `member` to a pre-vote or a promise request."""
     age = doc.get("sign_age")
-    told = doc.get("member")
-    who = Member(*told) if told else member
-    yes = bool(doc.get("yes")) and who == member  # another incarnation is a different voter
+    reported = doc.get("member")
+    responder = Member(*reported) if reported else member
+    yes = bool(doc.get("yes")) and responder == member  # another incarnation is a different voter
     return Ballot(
         member=member,
         yes=yes,
-        why=str(doc.get("why") or ("" if who == member else f"{member.instance} has a new incarnation")),
+        why=str(doc.get("why") or ("" if responder == member else f"{member.instance} has a new incarnation")),
         wait=doc.get("wait"),
-        promised=int(doc.get("promised") or 0) if who == member else 0,
+        promised=int(doc.get("promised") or 0) if responder == member else 0,
         evidence=doc.get("evidence") or "fresh",
         position=WalPosition(int(doc.get("timeline") or 0), int(doc.get("lsn") or 0)),
         replayed=int(doc.get("replayed") or 0),
         epoch=int(doc.get("epoch") or 0),
-        last_sign=None if age is None or age < 0 else boottime() - int(age),
+        last_heartbeat=None if age is None or age < 0 else boottime() - int(age),
     )
 
 
@@ -65,15 +67,15 @@ def eligible_ballots(lease: LeaseState, ballots: Sequence[Ballot]) -> tuple[list
 
 
 def explain_no_quorum(
-    instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], lacking: dict[Member, str]
+    instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], ineligible: dict[Member, str]
 ) -> str:
     """Explain why there is no quorum, with each voter's response and when the silent voters were last heard from."""
-    said, now = {b.member: b for b in ballots}, boottime()
+    by_member, now = {b.member: b for b in ballots}, boottime()
     replies = []
     for m in lease.voters:
-        if (ballot := said.get(m)) is not None:
-            why = lacking.get(m) or ballot.why
-            replies.append(PreVoteReply(m.instance, yes=ballot.yes and m not in lacking, why=why))
+        if (ballot := by_member.get(m)) is not None:
+            why = ineligible.get(m) or ballot.why
+            replies.append(PreVoteReply(m.instance, yes=ballot.yes and m not in ineligible, why=why))
         else:
             peer = instance.peer(m.instance)
             heard = peer.heard if peer is not None else None

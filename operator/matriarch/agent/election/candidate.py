@@ -61,8 +61,8 @@ class ElectionResult:
     """The result of winning the Lease: what the connection gate needs to know about the previous primary."""
 
     epoch: int
-    door_not_before: int
-    ended: Member | None = None  # the previous primary, if it is known to be terminating or lost
+    gate_not_before: int
+    departed_primary: Member | None = None  # the previous primary, if it is known to be terminating or lost
 
 
 class ElectionDeferred(MatriarchError):  # noqa: N818 - named for the outcome
@@ -78,16 +78,18 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
     voter = instance.voter()
     if voter is None or voter.me not in voter.lease.voters or voter.lease.mode == "alone":
         return VoteResponse(yes=False, why="not a voter")
-    if voter.unable:
-        return VoteResponse(yes=False, why=voter.unable)
+    if voter.blocker:
+        return VoteResponse(yes=False, why=voter.blocker)
     left = instance.election.candidate_grace_until - boottime()
     if left > 0 and instance.election.promised > voter.lease.epoch:
         return VoteResponse(
             yes=False, why=f"epoch {instance.election.promised} was promised to another candidate", wait=left
         )
     left = instance.leases.renewal_seen + SWITCHOVER_TARGET_WAIT - boottime()
-    if voter.lease.heir is not None and left > 0:
-        return VoteResponse(yes=False, why=f"{voter.lease.heir.instance} is the switchover target", wait=left)
+    if voter.lease.switchover_target is not None and left > 0:
+        return VoteResponse(
+            yes=False, why=f"{voter.lease.switchover_target.instance} is the switchover target", wait=left
+        )
     return may_start_election(Candidate(voter, others_answering))
 
 
@@ -105,7 +107,7 @@ def refusal(instance: Instance, answer: VoteResponse) -> str:
     lease = instance.lease
     if answer.yes or lease is None or lease.holder is None or instance.is_holder or lease.mode in ("alone", "follow"):
         return ""
-    return "" if instance.sight().evidence(lease) == "fresh" else answer.why
+    return "" if instance.leader_liveness().evidence(lease) == "fresh" else answer.why
 
 
 async def run_election(instance: Instance) -> ElectionResult | None:
@@ -142,12 +144,12 @@ async def run_election(instance: Instance) -> ElectionResult | None:
             0.5,
         )
     yes = [b for b in ballots if b.yes]
-    yes, lacking = eligible_ballots(lease, yes)
+    yes, ineligible = eligible_ballots(lease, yes)
     if len(yes) < lease.election_quorum:
         waits = [b.wait for b in ballots if b.wait is not None]
-        said = explain_no_quorum(instance, lease, ballots, lacking)
+        message = explain_no_quorum(instance, lease, ballots, ineligible)
         wait = min(waits, default=int(BACK_OFF * 1e9)) / 1e9
-        raise ElectionDeferred(said, min(wait, SOON) if waits and _primary_is_down(instance, lease) else wait)
+        raise ElectionDeferred(message, min(wait, SOON) if waits and _primary_is_down(instance, lease) else wait)
     again = should_start_election(instance, others_answering=len(ballots) - 1)
     if not again.yes:
         raise ElectionDeferred(again.why, (again.wait or 100_000_000) / 1e9)
@@ -158,14 +160,14 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         )
     held = {b.member: b.position for b in yes}
     replayed = {b.member: b.replayed for b in yes}
-    favourite = choose_winner(instance, held, replayed)
+    best_candidate = choose_winner(instance, held, replayed)
     if (
-        favourite != instance.me
-        and not _favourite_is_idle(instance, lease, favourite, held)
-        and await _request_candidacy(instance, favourite)
+        best_candidate != instance.me
+        and not _favourite_is_idle(instance, lease, best_candidate, held)
+        and await _request_candidacy(instance, best_candidate)
     ):
-        instance.election.requested_candidate = (lease.epoch, favourite)
-        raise ElectionDeferred(f"{favourite.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
+        instance.election.requested_candidate = (lease.epoch, best_candidate)
+        raise ElectionDeferred(f"{best_candidate.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
     if why := await _promotion_blocker(instance):
         raise ElectionDeferred(why, 1.0)
     return await _elect(instance, base, epoch, replayed)
@@ -215,31 +217,36 @@ async def _elect(
             # Let a promise that has started finish, because the next step needs the same lock.
             await asyncio.wait({early})
             early.cancelled() or early.exception()
-    ballots, lacking = eligible_ballots(lease, [*promised, own])
+    ballots, ineligible = eligible_ballots(lease, [*promised, own])
     if not ballots:
-        raise ElectionDeferred("; ".join(f"{m.instance}: {why}" for m, why in lacking.items()), _jitter())
+        raise ElectionDeferred("; ".join(f"{m.instance}: {why}" for m, why in ineligible.items()), _jitter())
     positions = {b.member: b.position for b in ballots}
     winner = choose_winner(instance, positions, replayed)
-    signs = [b.last_sign for b in ballots if b.last_sign is not None]
+    heartbeats = [b.last_heartbeat for b in ballots if b.last_heartbeat is not None]
     if winner != instance.me and not _favourite_is_idle(instance, lease, winner, positions):
         await _hand_over(instance, winner, base, epoch, ballots)
         return None
     return await acquire_lease(
-        instance, base, epoch, position=positions[winner], others=len(promised), last_sign=max(signs, default=0)
+        instance,
+        base,
+        epoch,
+        position=positions[winner],
+        others=len(promised),
+        last_heartbeat=max(heartbeats, default=0),
     )
 
 
 def _favourite_is_idle(
-    instance: Instance, lease: LeaseState, favourite: Member, positions: Mapping[Member, WalPosition]
+    instance: Instance, lease: LeaseState, best_candidate: Member, positions: Mapping[Member, WalPosition]
 ) -> bool:
     """Return whether the favourite was asked to run and has not, and this member has exactly the same WAL.
 
     The favourite may be unable to reach the API server. If it has requested a promise, it has read the Lease, and it is
     given time to finish. If it takes over late, one of the two swaps fails.
     """
-    at_work = boottime() < instance.election.candidate_grace_until + int(PROMISE_WAIT * 1e9)
-    same = positions[favourite] == positions.get(instance.me) if instance.me is not None else False
-    return same and not at_work and instance.election.requested_candidate == (lease.epoch, favourite)
+    is_campaigning = boottime() < instance.election.candidate_grace_until + int(PROMISE_WAIT * 1e9)
+    same = positions[best_candidate] == positions.get(instance.me) if instance.me is not None else False
+    return same and not is_campaigning and instance.election.requested_candidate == (lease.epoch, best_candidate)
 
 
 async def _own_promise(instance: Instance, epoch: int) -> Ballot:
@@ -251,23 +258,23 @@ async def _own_promise(instance: Instance, epoch: int) -> Ballot:
 
 
 async def acquire_lease(
-    instance: Instance, base: LeaseRead, epoch: int, *, position: WalPosition, others: int, last_sign: int
+    instance: Instance, base: LeaseRead, epoch: int, *, position: WalPosition, others: int, last_heartbeat: int
 ) -> ElectionResult:
     """Take the Lease by compare-and-swap.
 
-    `others` is the number of other voters that promised. `last_sign` is when any voter that promised last heard the old
-    primary, in local boot time.
+    `others` is the number of other voters that promised. `last_heartbeat` is when any voter that promised last heard
+    the old primary, in local boot time.
     """
     lease, me, config = base.state, instance.me, instance.config
     assert me is not None
-    few = config is not None and not config.required and others < lease.k
-    led = lease_changes.taken_over if others or not few else lease_changes.taken_over_alone
-    evidence = instance.sight().evidence(lease)
+    too_few_voters = config is not None and not config.required and others < lease.k
+    take_over = lease_changes.taken_over if others or not too_few_voters else lease_changes.taken_over_alone
+    evidence = instance.leader_liveness().evidence(lease)
     async with instance.control:
         if instance.election.promised != epoch:
             raise ElectionDeferred(f"epoch {instance.election.promised} was promised during this election", _jitter())
         try:
-            wanted = led(lease, me, epoch, position, new_nonce())
+            wanted = take_over(lease, me, epoch, position, new_nonce())
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
         except LeaseChanged as e:
             raise ElectionDeferred(str(e), _jitter()) from None
@@ -281,10 +288,10 @@ async def acquire_lease(
             clean=False,
             strict=strict,
             renewal_seen=instance.leases.renewal_before,
-            last_grant=last_sign,
+            last_grant=last_heartbeat,
             swapped=boottime(),
         ),
-        ended=lease.holder if few else None,
+        departed_primary=lease.holder if too_few_voters else None,
     )
 
 
@@ -312,7 +319,7 @@ def _lease_for_early_prevote(instance: Instance) -> LeaseRead | None:
 
 def _primary_is_down(instance: Instance, lease: LeaseState) -> bool:
     """Return whether the primary has reported "fenced" or is gone, so that it can acknowledge no more commits."""
-    return instance.sight().evidence(lease) in ("fenced", "gone")
+    return instance.leader_liveness().evidence(lease) in ("fenced", "gone")
 
 
 async def _read(instance: Instance) -> LeaseRead:
@@ -359,7 +366,7 @@ async def _hand_over(
         "epoch": epoch,
         "state": lease_codec.encode(base.state),
         "others": sum(1 for b in ballots) - 1,
-        "sign_ages": [now - b.last_sign for b in ballots if b.last_sign is not None],
+        "sign_ages": [now - b.last_heartbeat for b in ballots if b.last_heartbeat is not None],
     }
     try:
         await instance.peers.post(winner.instance, "/v1/lead", body, timeout=1.0)
@@ -379,7 +386,7 @@ async def complete_handed_over_election(instance: Instance, body: dict[str, Any]
     if instance.me not in base.state.voters or int(body["others"]) + 1 < base.state.election_quorum:
         raise Refused("the promises do not form a quorum", reason="NoQuorum")
     now = boottime()
-    signs = [now - int(a) for a in body["sign_ages"]]
+    heartbeats = [now - int(a) for a in body["sign_ages"]]
     position = await instance.position()
     voter = instance.voter()
     if base.state.mode == "async" and (voter is None or not lease_is_over(voter).yes):
@@ -389,24 +396,24 @@ async def complete_handed_over_election(instance: Instance, body: dict[str, Any]
     if why := await _promotion_blocker(instance):
         raise Refused(why, reason="Behind")
     return await acquire_lease(
-        instance, base, epoch, position=position, others=int(body["others"]), last_sign=max(signs, default=0)
+        instance, base, epoch, position=position, others=int(body["others"]), last_heartbeat=max(heartbeats, default=0)
     )
 
 
-def _is_same(state: LeaseState, told: str) -> bool:
+def _is_same(state: LeaseState, encoded: str) -> bool:
     """Return whether the Lease is the one on which the hand-over was based.
 
     The revision is ignored, because an agent of another version may not know it.
     """
-    known = without_renewal_fields(replace(lease_codec.decode(told), revision=0))
+    known = without_renewal_fields(replace(lease_codec.decode(encoded), revision=0))
     return known == without_renewal_fields(replace(state, revision=0))
 
 
-async def _request_candidacy(instance: Instance, favourite: Member) -> bool:
+async def _request_candidacy(instance: Instance, best_candidate: Member) -> bool:
     """Ask a better voter to run for election, and return whether it accepted the request."""
     try:
         await instance.peers.post(
-            favourite.instance,
+            best_candidate.instance,
             "/v1/elect",
             {"reason": f"{instance.env.instance} cannot reach the primary"},
             timeout=0.3,

@@ -47,7 +47,7 @@ class Leases:
     - `claiming`: this process is swapping to a higher epoch. The watch may deliver the result before the response does.
     - `epoch_seen`: when the newest epoch was first seen.
     - `keep`: stores each newer state on the volume in the background.
-    - `noted`: called with the previous state and each newer one.
+    - `on_change`: called with the previous state and each newer one.
     """
 
     kube: Kube
@@ -55,7 +55,7 @@ class Leases:
     namespace: str
     labels: Mapping[str, str]
     keep: Callable[[LeaseState], None]
-    noted: Callable[[LeaseState | None, LeaseRead], None] | None = None
+    on_change: Callable[[LeaseState | None, LeaseRead], None] | None = None
     state: LeaseState | None = None
     fresh: bool = False
     renewal_seen: int = 0
@@ -68,10 +68,10 @@ class Leases:
     epoch_seen: int = 0
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     _newest: LeaseRead | None = None
-    _sent_on: int = 0  # base version of the last write that changes which members acknowledge or elect
-    _away_since: int | None = None
+    _quorum_write_base: int = 0  # base version of the last write that changes which members acknowledge or elect
+    _unavailable_since: int | None = None
 
-    def seen(self, manifest: Mapping[str, Any]) -> LeaseState:
+    def observe(self, manifest: Mapping[str, Any]) -> LeaseState:
         """Record a Lease from a watch or a read. A rolled-back Lease never replaces the known one (L7).
 
         Raises:
@@ -96,8 +96,8 @@ class Leases:
         self.state, self.fresh, self._newest = read.state, True, read
         if known is None or replace(read.state, wal=None) != replace(known, wal=None):  # WAL progress is not a change
             self.changed.set()
-        if lasting and self.noted is not None:
-            self.noted(known, read)
+        if lasting and self.on_change is not None:
+            self.on_change(known, read)
         return read.state
 
     @property
@@ -106,9 +106,9 @@ class Leases:
         return 0 if self._newest is None or not self._newest.resource_version.isdecimal() else _version(self._newest)
 
     @property
-    def away(self) -> bool:
+    def api_unavailable(self) -> bool:
         """Whether the last read got no response or was forbidden."""
-        return self._away_since is not None
+        return self._unavailable_since is not None
 
     @property
     def settled(self) -> bool:
@@ -117,7 +117,7 @@ class Leases:
         A write that got no response may still be applied until a newer version exists (S9). That includes writes of a
         previous agent process, so at least one write of this process must have succeeded.
         """
-        return self.renewed is not None and self.version > self._sent_on
+        return self.renewed is not None and self.version > self._quorum_write_base
 
     @property
     def known(self) -> LeaseRead | None:
@@ -133,17 +133,17 @@ class Leases:
         try:
             manifest = await self.kube.get("Lease", self.namespace, self.cluster, timeout=wait)
         except (Unavailable, Forbidden):  # a forbidden member can neither be elected nor see renewals
-            self._away_since = self._away_since or boottime()
+            self._unavailable_since = self._unavailable_since or boottime()
             raise
-        self._answered()
+        self._record_response()
         if manifest is None:
             raise LeaseChanged(f"Lease {self.cluster} does not exist; no instance can become primary without it")
         try:
             version = manifest["metadata"]["resourceVersion"]
             if version.isdecimal() and int(version) < before:
                 # etcd was restored. Reset the version tracking, or renewals would be ignored for a long time.
-                self._newest, self._sent_on = None, 0
-            self.seen(manifest)
+                self._newest, self._quorum_write_base = None, 0
+            self.observe(manifest)
             read = lease_codec.from_manifest(manifest)
         except ValueError as e:
             raise LeaseChanged(
@@ -153,10 +153,10 @@ class Leases:
             raise LeaseChanged(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch} and is ignored")
         return read
 
-    def _answered(self) -> None:
-        if self._away_since is not None and boottime() - self._away_since > LONG_API_OUTAGE:
+    def _record_response(self) -> None:
+        if self._unavailable_since is not None and boottime() - self._unavailable_since > LONG_API_OUTAGE:
             self.watched_since = boottime()
-        self._away_since = None
+        self._unavailable_since = None
 
     async def swap(
         self,
@@ -194,7 +194,7 @@ class Leases:
             sent = boottime()
             manifest = self._manifest(wanted, read)
             if quorum_fields(wanted) != quorum_fields(read.state):
-                self._sent_on = _version(read)
+                self._quorum_write_base = _version(read)
             # Update this on every attempt, since a failed one may have conflicted with a renewal.
             if wanted.epoch > base.state.epoch:
                 self.renewal_before = self.renewal_seen
@@ -203,19 +203,19 @@ class Leases:
             except NotFound as e:
                 raise LeaseChanged(f"Lease {self.cluster} was deleted") from e
             except (Conflict, Unavailable):
-                read = await self._settle(wait, attempt)
+                read = await self._read_with_retries(wait, attempt)
                 # A matching state does not prove that a renewal was applied, as it matched before. Only the renew time
                 # does.
                 renewed = read.renew_time == manifest["spec"]["renewTime"]
                 if without_renewal_fields(read.state) == without_renewal_fields(wanted) and (renewed or not renewal):
-                    return self._won(base, wanted, read.manifest, sent if renewed else None)
+                    return self._record_write(base, wanted, read.manifest, sent if renewed else None)
                 void = not through_renewals and read.renew_time != base.renew_time
                 if void or without_renewal_fields(read.state) != without_renewal_fields(base.state):
                     raise LeaseChanged(
                         f"Lease {self.cluster} changed concurrently and is now at epoch {read.state.epoch}"
                     ) from None
                 continue
-            return self._won(base, wanted, written, sent)
+            return self._record_write(base, wanted, written, sent)
         raise Unavailable(f"Lease {self.cluster} could not be written in {tries} attempts")
 
     async def change(self, derive: Callable[[LeaseState], LeaseState], *, wait: float = 2.0) -> LeaseState:
@@ -247,16 +247,18 @@ class Leases:
         wanted = lease_changes.renewed_with(base.state, no_voters=no_voters, wal=wal)
         await self.swap(base, wanted, wait=wait, tries=2)
 
-    def _won(self, base: LeaseRead, wanted: LeaseState, manifest: Mapping[str, Any], sent: int | None) -> LeaseState:
+    def _record_write(
+        self, base: LeaseRead, wanted: LeaseState, manifest: Mapping[str, Any], sent: int | None
+    ) -> LeaseState:
         """Record a successful write. `sent` is when its request was sent, if known."""
         if wanted.epoch > base.state.epoch:
             self.authority = wanted.epoch
         self.renewed = sent if sent is not None else self.renewed
-        self._answered()
-        self.seen(manifest)
+        self._record_response()
+        self.observe(manifest)
         return wanted
 
-    async def _settle(self, wait: float, attempt: int) -> LeaseRead:
+    async def _read_with_retries(self, wait: float, attempt: int) -> LeaseRead:
         """Read the Lease, with retries, after a conflict or a write with an unknown outcome."""
         last: Exception | None = None
         for again in range(3):

@@ -84,17 +84,17 @@ def _renewal_due_soon(instance: Instance) -> bool:
     if lease is None or not instance.is_holder:
         return False
     if lease.mode == "quorum" and instance.fencing.guard_override is None:
-        return instance.answering(FRESH) < lease.k
+        return instance.responsive_voters(FRESH) < lease.k
     return lease.mode != "alone" or instance.fencing.guard_override is not None
 
 
 async def keep_renewing(instance: Instance) -> None:
     """Renew the Lease for the life of the agent. Do nothing while this instance is not the holder."""
-    last, stood = 0, boottime()
+    last, responsive_at = 0, boottime()
     while True:
         await next_tick(2 if _renewal_due_soon(instance) else 5)
         if instance.server_role in ("primary", "standby") or instance.busy or not instance.is_holder:
-            stood = boottime()
+            responsive_at = boottime()
         if await _is_serving(instance):
             instance.postgres.last_served = boottime()
         lease = instance.lease
@@ -106,12 +106,12 @@ async def keep_renewing(instance: Instance) -> None:
         ):
             continue
         if instance.server_role != "primary":
-            await instance.sync_beats()  # heartbeats stop and resume as `gives_way` alternates
+            await instance.sync_heartbeat()  # heartbeats stop and resume as `gives_way` alternates
         if instance.server_role == "stopped" and not (lease.mode == "follow" and instance.busy):
             continue  # no server is running that a renewal would keep alive
-        if instance.gives_way or (lease.mode == "follow" and boottime() - stood > UNRESPONSIVE_LIMIT):
+        if instance.yields_leadership or (lease.mode == "follow" and boottime() - responsive_at > UNRESPONSIVE_LIMIT):
             continue
-        answering = instance.answering(SECOND)
+        answering = instance.responsive_voters(SECOND)
         guard = instance.fencing.guard_override or guard_of(lease)
         stricter = replace(lease, k=max(lease.k, guard.k)) if guard is not None else lease  # while k is being raised
         if (
@@ -124,9 +124,9 @@ async def keep_renewing(instance: Instance) -> None:
         wal = instance.postgres.status.position if instance.postgres.status is not None else None
         try:
             await instance.leases.renew(no_voters=no_voters, wal=wal, wait=1.0)
-            await instance.sync_beats()
+            await instance.sync_heartbeat()
         except LeaseChanged as e:
             log.info("did not renew the Lease: %s", e)
-            instance.nudge()
+            instance.wake_loop()
         except MatriarchError as e:
             log.warning("cannot renew the Lease: %s", e)

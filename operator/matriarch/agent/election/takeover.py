@@ -39,9 +39,9 @@ async def take_over(instance: Instance, epoch: int) -> int:
     others = [o for a in answers if (o := _parse_peer(a, base.state)) is not None]
     async with instance.control:
         position = await instance.position() if instance.server_role == "standby" else WalPosition(0, 0)
-        old = bool(instance.fencing.stale_reason)
+        is_stale = bool(instance.fencing.stale_reason)
         facts = takeover.TakeoverFacts(
-            epoch, me, base.state, position, _primary_silence(instance), others, _unable(instance), old
+            epoch, me, base.state, position, _primary_silence(instance), others, _unable(instance), is_stale
         )
         if why := takeover.refusal(facts):
             raise Refused(why, reason="NotNow")
@@ -49,23 +49,23 @@ async def take_over(instance: Instance, epoch: int) -> int:
         instance.standby.following = None
         position = await instance.position()
         heard = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))
-        above = next_epoch(base.state, instance.election.promised, heard)
-        wanted = lease_changes.force_takeover(base.state, me, above, position, new_nonce())
+        new_epoch = next_epoch(base.state, instance.election.promised, heard)
+        wanted = lease_changes.force_takeover(base.state, me, new_epoch, position, new_nonce())
         try:
             # An intervening renewal shows that the primary is alive.
             await instance.leases.swap(base, wanted, through_renewals=False)
         except LeaseChanged as e:
             raise Refused(f"the primary was alive during the takeover: {e}", reason="NotNow") from e
-        await persist_promise(instance, above)  # this member must not vote for an epoch below the one that it holds
-    instance.nudge()
-    log.warning("acquired the Lease by force at epoch %d, from WAL position %s", above, position)
-    return above
+        await persist_promise(instance, new_epoch)  # this member must not vote for an epoch below the one that it holds
+    instance.wake_loop()
+    log.warning("acquired the Lease by force at epoch %d, from WAL position %s", new_epoch, position)
+    return new_epoch
 
 
 def _primary_silence(instance: Instance) -> int:
     """Return the ns since the primary's last sign of life, not counting an API server outage, when it cannot renew."""
     leases = instance.leases
-    return boottime() - max(leases.renewal_seen, leases.watched_since, instance.sight().last_sign)
+    return boottime() - max(leases.renewal_seen, leases.watched_since, instance.leader_liveness().last_heartbeat)
 
 
 def _unable(instance: Instance) -> str:
@@ -73,7 +73,7 @@ def _unable(instance: Instance) -> str:
     if lease is not None and instance.postgres.system_identifier != lease.system_identifier:
         system = instance.postgres.system_identifier or "unknown"
         return f"{instance.env.instance} has data of another database system ({system})"
-    return instance.unable()
+    return instance.vote_blocker()
 
 
 async def _peer_statuses(instance: Instance) -> list[dict[str, Any]]:
@@ -86,8 +86,8 @@ async def _peer_statuses(instance: Instance) -> list[dict[str, Any]]:
         except (Unavailable, Refused):
             return None
 
-    said = await asyncio.gather(*map(of, sorted(known - {instance.env.instance})))
-    return [a for a in said if a is not None]
+    statuses = await asyncio.gather(*map(of, sorted(known - {instance.env.instance})))
+    return [a for a in statuses if a is not None]
 
 
 def _parse_peer(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:

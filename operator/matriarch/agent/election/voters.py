@@ -24,7 +24,7 @@ from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import DEGRADE_AFTER, STEPS, VoterChange, next_change, standby_names
 from matriarch.postgres.conninfo import STREAM_ROLE
-from matriarch.postgres.standby_names import NOBODY, parse_names, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, parse_names, render_names
 
 log = logging.getLogger(__name__)
 
@@ -47,12 +47,12 @@ class Voters:
     ) -> None:
         self.instance, self.record, self.fork = instance, record, fork
         self.names = names  # the synchronous_standby_names last set
-        self._leads, self._change = leads, change
-        self._away: dict[Member, int] = {}
-        self._quorum_again = 0
+        self._is_leading, self._change = leads, change
+        self._absent_since: dict[Member, int] = {}
+        self._quorum_retry_at = 0
         self.consumers = LogicalConsumers(instance, instance.lease) if instance.lease else None
         self.streaming: set[Member] = set()
-        self.whole: set[Member] = set()  # voters known to have all WAL up to `record`; the set only grows
+        self.gapless: set[Member] = set()  # voters known to have all WAL up to `record`; the set only grows
 
     async def adopt(self) -> None:
         """Take over a primary that a previous agent process managed.
@@ -69,49 +69,55 @@ class Voters:
         if len(guard.voters) >= guard.k and guard != Guard(lease.voters, lease.k):
             instance.fencing.guard_override = guard
 
-    async def keep(self, senders: list[WalSender]) -> None:
+    async def reconcile(self, senders: list[WalSender]) -> None:
         """Apply the next voter change, or finish an interrupted one. Called once per round."""
         instance, lease, config = self.instance, self.instance.lease, self.instance.config
         assert lease is not None
         assert config is not None
-        self.whole |= self._vouched(senders)
-        whole = [s for s in senders if Member.parse(s.application_name) in self.whole]
-        streams = streams_of(whole, instance.postgres.status.flushed_lsn if instance.postgres.status else 0)
+        self.gapless |= self._gapless_standbys(senders)
+        gapless = [s for s in senders if Member.parse(s.application_name) in self.gapless]
+        streams = streams_of(gapless, instance.postgres.status.flushed_lsn if instance.postgres.status else 0)
         now = boottime()
         self.streaming = streaming = {s.member for s in streams if s.streaming}
-        self._away = {v: self._away.get(v, now) for v in lease.voters if v not in streaming}
-        change = next_change(lease, config.wish, streams, {v: now - since for v, since in self._away.items()})
+        self._absent_since = {v: self._absent_since.get(v, now) for v in lease.voters if v not in streaming}
+        change = next_change(
+            lease, config.desired_quorum, streams, {v: now - since for v, since in self._absent_since.items()}
+        )
         if change is not None and (
-            instance.kube.is_away or (change.kind in ("to-quorum", "raise-k") and now < self._quorum_again)
+            instance.kube.is_unavailable or (change.kind in ("to-quorum", "raise-k") and now < self._quorum_retry_at)
         ):
             change = None
         guard = guard_during(lease, change) if change is not None else None
-        if guard is not None and guard.by_lease and not await self._under(guard):
+        if guard is not None and guard.by_lease and not await self._enforce_guard(guard):
             return
-        forgotten = (
+        stale_deadline = (
             lease.mode == "alone" and instance.fencing.enforced and guard is None
         )  # nothing extends that deadline
-        if forgotten or (instance.fencing.guard_override is not None and instance.fencing.guard_override != guard):
-            await self._settle()
+        if stale_deadline or (instance.fencing.guard_override is not None and instance.fencing.guard_override != guard):
+            await self._clean_up_interrupted_change()
         if change is not None:
             if STEPS[change.kind][0] != "lease" and (guard is None or not guard.by_lease):
                 # Check that the API server accepts writes. A half-applied change would last as long as its outage.
                 await instance.leases.renew(no_voters=lease.no_voters)
             try:
-                await self._carry_out(lease, change)
+                await self._apply_change(lease, change)
             except MatriarchError:
                 # Commits now wait for standbys that the Lease does not name. Restore the names and retry later.
-                self._quorum_again = now + 10 * SECOND
+                self._quorum_retry_at = now + 10 * SECOND
                 raise
         elif (wanted := self.wanted_names(lease)) is not None and self.names != wanted:
             async with instance.control:
                 if not instance.leases.settled:
                     # A write with an unknown outcome may still be applied. A newer write invalidates it (S9).
                     await instance.leases.renew(no_voters=lease.no_voters)
-                if instance.lease is not None and self._leads(lease) and self.wanted_names(instance.lease) == wanted:
-                    await self._name(wanted)
+                if (
+                    instance.lease is not None
+                    and self._is_leading(lease)
+                    and self.wanted_names(instance.lease) == wanted
+                ):
+                    await self._set_names(wanted)
 
-    async def _under(self, guard: Guard) -> bool:
+    async def _enforce_guard(self, guard: Guard) -> bool:
         """Put `guard` in force for a mode change, and return whether it already determines the fencing deadline.
 
         The Lease is renewed first. A deadline never moves back, so time granted under the previous rule has to run out.
@@ -124,7 +130,7 @@ class Voters:
         deadline = instance.view.deadline
         return deadline is not None and (guard.k == 0 or deadline <= boottime() + T_FENCE + SECOND // 2)
 
-    async def _settle(self) -> None:
+    async def _clean_up_interrupted_change(self) -> None:
         """Clean up after an interrupted change of the mode or the voters.
 
         Its write may still be applied, and the fencing rule would then no longer match the Lease. A newer write
@@ -133,9 +139,9 @@ class Voters:
         instance = self.instance
         async with instance.control:
             await instance.leases.renew(no_voters=False)
-            await self._vouch_by_lease()
+            await self._restore_lease_guard()
 
-    async def _carry_out(self, lease: LeaseState, change: VoterChange) -> None:
+    async def _apply_change(self, lease: LeaseState, change: VoterChange) -> None:
         """Run the steps of `change` in order. Every intermediate state is safe, and the next round completes it."""
         instance = self.instance
         log.info("voters: %s (%s): %s, k %d", change.kind, change.why, [str(v) for v in change.voters], change.k)
@@ -145,55 +151,55 @@ class Voters:
                 return
             if not instance.is_holder:
                 return
-            old, new = list(map(str, lease.voters)), [str(v) for v in change.voters if v in self.whole]
+            old, new = list(map(str, lease.voters)), [str(v) for v in change.voters if v in self.gapless]
             if change.mode == "quorum" and len(new) < change.k:
                 raise Unavailable(
                     f"only {len(new)} of the {change.k} required voters have caught up with the current timeline"
                 )
             guard = guard_during(lease, change)
             if guard is None or not guard.by_lease:
-                after.push_async_callback(self._vouch_by_lease)
+                after.push_async_callback(self._restore_lease_guard)
             if guard is not None and not guard.by_lease:
                 instance.fencing.guard_override = guard
-                await instance.sync_beats()
+                await instance.sync_heartbeat()
             for step in STEPS[change.kind]:
                 match step:
                     case "probe":
-                        await self._name(NOBODY)
+                        await self._set_names(UNSATISFIABLE)
                         if not await instance.server.quorum.probe_sync_rep():
                             raise Unavailable(
                                 "cannot confirm that commits wait under the new synchronous_standby_names"
                             )
                     case "postgres":
                         if "barrier" in STEPS[change.kind] and self.consumers is not None:
-                            await self.consumers.before(change, self.streaming)
-                        await self._name(
+                            await self.consumers.before_voter_change(change, self.streaming)
+                        await self._set_names(
                             render_names(change.k, new) if change.mode == "quorum" else self._alone_names()
                         )
                     case "barrier":
                         await instance.server.quorum.barrier(
-                            new, change.k, also=old, timeout=self._barrier_within(change)
+                            new, change.k, also=old, timeout=self._barrier_timeout(change)
                         )
                     case "lease":
                         # Voters may elect as soon as this write is applied, even if its response is lost. No voter
                         # grants a peer lease before then, and renewals may be slow, so fencing starts with the longer
                         # timeout of mode `async`.
                         if (lease.mode, change.mode) == ("alone", "quorum"):
-                            await self._under(Guard((), 0, by_lease=True))
+                            await self._enforce_guard(Guard((), 0, by_lease=True))
                         await self._change(lambda s: self._voters_changed(s, lease, change))
                         if change.kind == "to-alone":
                             await instance.disarm()  # before any commit can be acknowledged without voters
-            await self._vouch_by_lease()
+            await self._restore_lease_guard()
 
-    def _barrier_within(self, change: VoterChange) -> float:
+    def _barrier_timeout(self, change: VoterChange) -> float:
         """Return the barrier's timeout in seconds.
 
         Commits wait for the new rule during the barrier. With `durability: preferred` they must not wait longer than
         they would for an absent voter.
         """
         config = self.instance.config
-        spared = change.kind == "raise-k" and config is not None and not config.required
-        return DEGRADE_AFTER / SECOND if spared else BARRIER_WITHIN
+        use_short_timeout = change.kind == "raise-k" and config is not None and not config.required
+        return DEGRADE_AFTER / SECOND if use_short_timeout else BARRIER_WITHIN
 
     def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: VoterChange) -> LeaseState:
         """Derive the Lease's half of a change. If the voters have changed, fail so that PostgreSQL is not updated."""
@@ -203,18 +209,18 @@ class Voters:
         wal = self.instance.postgres.status.position if self.instance.postgres.status is not None else None
         return lease_changes.renewed_with(changed, no_voters=False, wal=wal)
 
-    async def _vouch_by_lease(self) -> None:
+    async def _restore_lease_guard(self) -> None:
         """Return to the fencing rule that the Lease defines, once no write of unknown outcome is pending."""
         instance, lease = self.instance, self.instance.lease
         if not instance.leases.settled:
             return  # the change may have been applied, or still be; the next round resolves that first
         instance.fencing.guard_override = None
-        if instance.fencing.armed and lease is not None and lease.mode == "alone" and self._leads(lease):
+        if instance.fencing.armed and lease is not None and lease.mode == "alone" and self._is_leading(lease):
             await instance.disarm()
         else:
-            await instance.sync_beats()
+            await instance.sync_heartbeat()
 
-    def _vouched(self, senders: list[WalSender]) -> set[Member]:
+    def _gapless_standbys(self, senders: list[WalSender]) -> set[Member]:
         """Return the standbys that have this epoch's WAL up to `record`, without a gap (`decide/ha/fork.py`)."""
         return {
             member
@@ -234,16 +240,16 @@ class Voters:
         """
         if lease.mode != "quorum":
             return self._alone_names()
-        named = [str(v) for v in lease.voters if v in self.whole]
+        named = [str(v) for v in lease.voters if v in self.gapless]
         return render_names(lease.k, named) if len(named) >= lease.k else None
 
     def _alone_names(self) -> str:
         lease, config = self.instance.lease, self.instance.config
         assert lease is not None
         assert config is not None
-        return standby_names(lease, config.wish)
+        return standby_names(lease, config.desired_quorum)
 
-    async def _name(self, value: str) -> None:
+    async def _set_names(self, value: str) -> None:
         """Set `synchronous_standby_names`, unless it is known to have this value."""
         if self.names == value:
             return
@@ -251,7 +257,7 @@ class Voters:
         await self.instance.server.quorum.set_standby_names(value)
         self.names = value
 
-    def patience(self, begun: int, latest: int, ended: Member | None) -> int:
+    def start_absence_timers(self, begun: int, latest: int, ended: Member | None) -> int:
         """Start the absence timers of the voters, and return until when to wait for them after a promotion.
 
         With `durability: preferred`, the next round continues without voters once too few are left
@@ -261,8 +267,8 @@ class Voters:
         if lease is None or config is None or lease.mode != "quorum" or config.required:
             return latest
         # A voter that is being removed gets longer, because its volume is deleted once the primary continues alone.
-        self._away = {v: begun if v.instance in config.instances else latest for v in lease.voters}
-        if ended in self._away:
-            self._away[ended] -= DEGRADE_AFTER  # do not wait for the previous primary
-        given_up = sorted(since + DEGRADE_AFTER for since in self._away.values())
+        self._absent_since = {v: begun if v.instance in config.instances else latest for v in lease.voters}
+        if ended in self._absent_since:
+            self._absent_since[ended] -= DEGRADE_AFTER  # do not wait for the previous primary
+        given_up = sorted(since + DEGRADE_AFTER for since in self._absent_since.values())
         return min(latest, given_up[len(given_up) - lease.k])

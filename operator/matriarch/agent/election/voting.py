@@ -30,22 +30,22 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
     left = instance.election.candidate_grace_until - boottime()
     if answer.yes and epoch > instance.election.promised and left > 0:
         answer = VoteResponse(yes=False, why=f"epoch {instance.election.promised} was just promised", wait=left)
-    told = _encode_vote(answer) | {
+    response = _encode_vote(answer) | {
         "member": [voter.me.instance, voter.me.incarnation],
         "promised": instance.election.promised,
         "epoch": voter.lease.epoch,
-        "evidence": voter.sight.evidence(voter.lease),
-        "sign_age": _last_heard_age(voter.sight),
+        "evidence": voter.liveness.evidence(voter.lease),
+        "sign_age": _last_heard_age(voter.liveness),
     }
-    status = await instance.look(timeout=0.3) if instance.server_role == "standby" else None
+    status = await instance.poll_postgres(timeout=0.3) if instance.server_role == "standby" else None
     if status is not None:
-        told |= {
+        response |= {
             "timeline": status.position.timeline,
             "lsn": status.position.lsn,
             # A standby that cannot be promoted reports all WAL as not replayed, so it ranks last among equals.
             "replayed": 1 if instance.standby.frozen_since else status.replayed_lsn,
         }
-    return told
+    return response
 
 
 CANDIDATE_GRACE = 800_000_000
@@ -72,7 +72,9 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         if to_another and epoch > instance.election.promised:
             instance.election.candidate_grace_until = boottime() + CANDIDATE_GRACE
         await persist_promise(instance, epoch)
-        sight = instance.sight()  # read after the promise is in force, so that it includes every peer lease granted
+        liveness = (
+            instance.leader_liveness()
+        )  # read after the promise is in force, so that it includes every peer lease granted
         instance.standby.following = None
         await instance.server.following.cut_stream()
         with contextlib.suppress(Unavailable):  # the promise does not depend on this; replay may just be slower
@@ -84,7 +86,7 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
             "promised": epoch,
             "timeline": position.timeline,
             "lsn": position.lsn,
-            "sign_age": _last_heard_age(sight),
+            "sign_age": _last_heard_age(liveness),
         }
 
 
@@ -103,16 +105,16 @@ async def persist_promise(instance: Instance, epoch: int) -> None:
             raise MatriarchError(f"could not write the promise to the volume: {e}") from e
         instance.election.promised = epoch
         log_transition(instance, "promise")
-    sequence = await instance.sync_beats()
+    sequence = await instance.sync_heartbeat()
     if not await instance.heartbeat.in_force(sequence, 0.5):
         raise Unavailable("the heartbeat process did not apply the promise within 0.5 s")
 
 
-def _last_heard_age(sight: LeaderLiveness) -> int:
+def _last_heard_age(liveness: LeaderLiveness) -> int:
     """Return the ns since this member last heard the primary. Timestamps would be meaningless on another machine."""
-    if sight.granted_until is None:
+    if liveness.granted_until is None:
         return -1  # never heard in this epoch
-    return boottime() - (sight.granted_until - T_FENCE)
+    return boottime() - (liveness.granted_until - T_FENCE)
 
 
 def _encode_vote(answer: VoteResponse) -> dict[str, Any]:

@@ -106,12 +106,12 @@ class HeartbeatClient:
         if boottime() - at > _STALE:
             return  # sent before this process was paused; a fresh view follows
         self.received = at
-        self._show(view)
+        self._publish(view)
 
     def _lost(self) -> None:
-        self._show(replace(self.view, sequence=0))
+        self._publish(replace(self.view, sequence=0))
 
-    def _show(self, view: HeartbeatView) -> None:
+    def _publish(self, view: HeartbeatView) -> None:
         self.view = view
         for waiter, when in self._waiting.items():
             if when is None or when():

@@ -48,8 +48,8 @@ async def _recheck_lease(instance: Instance) -> None:
     if instance.gate.state == "open" and instance.server_role == "primary" and instance.config and instance.lease:
         log.warning("the node's clock jumped; clients are blocked until the Lease is read again")
         instance.gate.state, instance.gate.reason = "closed", "the node's clock jumped"
-        await apply_config(instance, standby_names(instance.lease, instance.config.wish), door="waits")
+        await apply_config(instance, standby_names(instance.lease, instance.config.desired_quorum), gate="waits")
         await instance.server.following.end_client_sessions()
     await instance.leases.read(wait=1.0)
     instance.fencing.clock_jumped = False
-    instance.nudge()
+    instance.wake_loop()

@@ -87,10 +87,10 @@ class FailureDetector:
         return self._state
 
     @property
-    def counts(self) -> bool:
+    def enforces_deadline(self) -> bool:
         """Whether the supervisor must be given a fencing deadline."""
         state = self._state
-        return state is not None and self._leads(state) and state.fence
+        return state is not None and self._is_leading(state) and state.fence
 
     def apply(self, state: HeartbeatState, now: int) -> None:
         """Apply the agent's state. It is in force when this returns."""
@@ -111,23 +111,23 @@ class FailureDetector:
     def due(self) -> int:
         """Return the time at which `tick` next has work."""
         waits = [*self._repeats]
-        waits += [age for p in self._peers.values() if (age := self._told_at(p)) is not None]
-        if self._state is not None and self._leads(self._state):
+        waits += [age for p in self._peers.values() if (age := self._notify_at(p)) is not None]
+        if self._state is not None and self._is_leading(self._state):
             waits.append(self._next_beat)
         else:
             waits += [_last_contact(p) + PROBE for p in self._peers.values() if p.address]
         return min(waits, default=self._next_beat)
 
-    def _told_at(self, peer: Peer) -> int | None:
+    def _notify_at(self, peer: Peer) -> int | None:
         """Return when the agent must next be notified that `peer` is silent, or None if no notification is left."""
         state = self._state
-        beats = state is None or self._leads(state) or (state.holder and state.holder.instance) == peer.instance
+        beats = state is None or self._is_leading(state) or (state.holder and state.holder.instance) == peer.instance
         ages = _MISSED if beats else _SILENT
         return peer.heard + ages[peer.missed] if peer.heard is not None and peer.missed < len(ages) else None
 
     def tick(self, now: int) -> list[OutgoingPacket]:
         for peer in self._peers.values():
-            while (at := self._told_at(peer)) is not None and now >= at:
+            while (at := self._notify_at(peer)) is not None and now >= at:
                 peer.missed += 1
                 self.changed = True
         repeat = any(now >= at for at in self._repeats)
@@ -140,7 +140,7 @@ class FailureDetector:
         if state is None:
             return []
         peers = [p for p in self._peers.values() if p.address]
-        if self._leads(state):
+        if self._is_leading(state):
             return [self._beat(state, peer, now) for peer in peers] if beat or repeat else []
         return [self._probe(state, peer, now) for peer in peers if repeat or now >= self._probe_due(state, peer)]
 
@@ -164,19 +164,19 @@ class FailureDetector:
             return self._challenge(state, peer, packet, now=now, to=(address, key))
         new_session = peer.number == 0
         peer.number = packet.number
-        self._learn(peer, packet, now)
+        self._update_peer(peer, packet, now)
         if packet.kind == Kind.ANSWER:
             self._take_answer(state, peer, packet, now)
             # The peer does not know this session yet. Introduce it now instead of waiting for the next heartbeat.
             if new_session and peer.address:
-                return [self._beat(state, peer, now) if self._leads(state) else self._probe(state, peer, now)]
+                return [self._beat(state, peer, now) if self._is_leading(state) else self._probe(state, peer, now)]
             return []
         granted = packet.kind == Kind.BEAT and self._grants(state, packet)
         if granted:
             # Extending a running peer lease needs no notification, because a promise first fetches all grants
             # (`HeartbeatClient.in_force`).
-            goes_on = packet.epoch == self._granted_epoch and now < (self._granted_until or 0)
-            self.changed = self.changed or not goes_on
+            extends_lease = packet.epoch == self._granted_epoch and now < (self._granted_until or 0)
+            self.changed = self.changed or not extends_lease
             self._granted_until, self._granted_epoch = now + T_FENCE, packet.epoch
         return [OutgoingPacket(self._packet(state, Kind.ANSWER, peer, granted=granted), address, key)]
 
@@ -198,7 +198,7 @@ class FailureDetector:
             ),
             granted_until=self._granted_until,
             granted_epoch=self._granted_epoch,
-            deadline=self.deadline.at if self.deadline is not None and self.counts else None,
+            deadline=self.deadline.at if self.deadline is not None and self.enforces_deadline else None,
             promise_heard=max((p.promised for p in self._peers.values()), default=0),
         )
 
@@ -207,7 +207,7 @@ class FailureDetector:
         return peer.heard if peer is not None else None
 
     @staticmethod
-    def _leads(state: HeartbeatState) -> bool:
+    def _is_leading(state: HeartbeatState) -> bool:
         return state.role == "holder" and state.fenced < state.epoch
 
     @staticmethod
@@ -228,7 +228,7 @@ class FailureDetector:
 
     def _take_answer(self, state: HeartbeatState, peer: Peer, answer: Packet, now: int) -> None:
         sent = peer.sent.get(answer.echo_number) if answer.echo_session == self._session else None
-        if sent is None or not answer.granted or not self._leads(state):
+        if sent is None or not answer.granted or not self._is_leading(state):
             return
         at, epoch = sent
         if epoch != state.epoch:
@@ -240,7 +240,7 @@ class FailureDetector:
 
     def _move_deadline(self, now: int) -> None:
         state = self._state
-        if state is None or not self.counts:
+        if state is None or not self.enforces_deadline:
             return
         until = entitled_until(state.voters, state.k, self._answered, state.lease_renewed, by_lease=state.by_lease)
         before, self.deadline = self.deadline, next_deadline(self.deadline, state.epoch, until)
@@ -261,7 +261,7 @@ class FailureDetector:
         answer = self._packet(state, Kind.ANSWER, peer, echo=(packet.session, packet.number))
         return [OutgoingPacket(answer, *to)]
 
-    def _learn(self, peer: Peer, packet: Packet, now: int) -> None:
+    def _update_peer(self, peer: Peer, packet: Packet, now: int) -> None:
         news = packet.promised > peer.promised or packet.fenced > peer.fenced or packet.epoch > peer.epoch
         back = peer.heard is None or peer.missed > 0
         self.changed = self.changed or news or back

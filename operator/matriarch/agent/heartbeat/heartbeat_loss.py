@@ -16,14 +16,20 @@ POLL_GAP = 0.7
 
 async def only_beats_are_lost(instance: Instance) -> bool:
     """Return whether WAL still arrives from a silent primary. False at once if it was ever heard in this epoch."""
-    lease, sight = instance.lease, instance.sight()
-    if lease is None or lease.mode != "quorum" or sight.granted_until is not None or sight.fenced or sight.gone:
+    lease, liveness = instance.lease, instance.leader_liveness()
+    if (
+        lease is None
+        or lease.mode != "quorum"
+        or liveness.granted_until is not None
+        or liveness.fenced
+        or liveness.gone
+    ):
         return False
-    first = await instance.look()
+    first = await instance.poll_postgres()
     if first is None or not first.received_lsn:
         return False
     await asyncio.sleep(POLL_GAP)
-    then = await instance.look()
+    then = await instance.poll_postgres()
     return then is not None and (then.received_lsn or 0) > first.received_lsn
 
 

@@ -42,7 +42,7 @@ class HeartbeatKeys:
         keys = (self._current, self._former if now < self._changed + _ACCEPT_OLD else None)
         return tuple(key for key in keys if key is not None)
 
-    def speaking(self, now: int) -> bytes | None:
+    def signing_key(self, now: int) -> bytes | None:
         """Return the key for heartbeats and probes, or None if no key has been read yet."""
         if self._former is not None and now < self._changed + _SPEAK_OLD:
             return self._former

@@ -68,7 +68,7 @@ class Settings:
         except KeyError as error:
             raise ValueError(f"the environment variable {error.args[0]} is not set") from None
         number = environment.get(watchdog_message.ENVIRONMENT)
-        self.fuse = int(number) if number else None
+        self.watchdog_fd = int(number) if number else None
 
 
 class Heartbeat:
@@ -80,22 +80,22 @@ class Heartbeat:
         self._selector = selectors.DefaultSelector()
         self._keys = HeartbeatKeys(settings.key)
         self._read_keys(now)
-        self._pulse = FailureDetector(os.urandom(SESSION_BYTES), now)
+        self._detector = FailureDetector(os.urandom(SESSION_BYTES), now)
         self._presence = Presence(
             self._selector,
-            heard=lambda: self._pulse.heard(self._presence.instance),
-            changed=self._mark,
+            heard=lambda: self._detector.heard(self._presence.instance),
+            changed=self._mark_changed,
             clock=boottime,
             port=int(settings.presence),
         )
         self._agent: Connection | None = None
         self._sequence = 0  # sequence of the state in force, for the current agent connection
-        self._view_at = self._sign_at = now
-        self._told: tuple[int, int | None] | None = None  # the (epoch, deadline) last sent to the supervisor
-        self._fuse = socket.socket(fileno=settings.fuse) if settings.fuse is not None else None
-        if self._fuse is not None:
-            self._fuse.settimeout(0)
-            os.set_inheritable(self._fuse.fileno(), False)  # noqa: FBT003 - positional only
+        self._view_at = self._keepalive_at = now
+        self._sent_deadline: tuple[int, int | None] | None = None  # the (epoch, deadline) last sent to the supervisor
+        self._watchdog = socket.socket(fileno=settings.watchdog_fd) if settings.watchdog_fd is not None else None
+        if self._watchdog is not None:
+            self._watchdog.settimeout(0)
+            os.set_inheritable(self._watchdog.fileno(), False)  # noqa: FBT003 - positional only
 
         family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
         self._udp = socket.socket(family, socket.SOCK_DGRAM)
@@ -110,43 +110,48 @@ class Heartbeat:
     def run(self) -> NoReturn:
         while True:
             self._step(boottime())
-            instants = [self._pulse.due(), self._view_at, self._presence.due(), self._sign_at if self._fuse else None]
+            instants = [
+                self._detector.due(),
+                self._view_at,
+                self._presence.due(),
+                self._keepalive_at if self._watchdog else None,
+            ]
             poll_once(self._selector, min(i for i in instants if i is not None), longest=_MAX_SLEEP)
 
     def _step(self, now: int) -> None:
         self._presence.tick(now)
-        packets = self._pulse.tick(now)
-        self._tell(now)
+        packets = self._detector.tick(now)
+        self._notify(now)
         self._send(packets, now)
 
-    def _tell(self, now: int) -> None:
+    def _notify(self, now: int) -> None:
         """Notify the supervisor before the agent, so that the deadline in a view is already in force."""
-        self._tell_supervisor(now)
-        if self._pulse.changed or now >= self._view_at - 3 * BEAT // 4:
-            self._tell_agent(now)
+        self._notify_supervisor(now)
+        if self._detector.changed or now >= self._view_at - 3 * BEAT // 4:
+            self._notify_agent(now)
 
-    def _tell_supervisor(self, now: int) -> None:
-        deadline = self._pulse.deadline if self._pulse.counts else None
-        word = (deadline.epoch, deadline.at) if deadline is not None else (0, None)
-        due = self._sign_at - (_SLACK if deadline is None else 0)
-        if self._fuse is None or (word == self._told and now < due):
+    def _notify_supervisor(self, now: int) -> None:
+        deadline = self._detector.deadline if self._detector.enforces_deadline else None
+        message = (deadline.epoch, deadline.at) if deadline is not None else (0, None)
+        due = self._keepalive_at - (_SLACK if deadline is None else 0)
+        if self._watchdog is None or (message == self._sent_deadline and now < due):
             return
-        self._sign_at = now + _KEEPALIVE_INTERVAL
+        self._keepalive_at = now + _KEEPALIVE_INTERVAL
         with contextlib.suppress(OSError):  # the supervisor is stalled; the next keep-alive resends the newest deadline
-            self._fuse.send(watchdog_message.pack(*word))
-            self._told = word
+            self._watchdog.send(watchdog_message.pack(*message))
+            self._sent_deadline = message
 
-    def _tell_agent(self, now: int) -> None:
+    def _notify_agent(self, now: int) -> None:
         self._view_at = now + _VIEW
         if self._agent is None or not self._agent.idle:
-            self._pulse.changed = True  # notify the agent as soon as it reads again
+            self._detector.changed = True  # notify the agent as soon as it reads again
             return  # a hung agent then finds the newest view instead of a queue of old ones
-        self._pulse.changed = False
-        told = view_fields(self._pulse.view(self._sequence), now)
-        for peer in told["peers"]:
+        self._detector.changed = False
+        view = view_fields(self._detector.view(self._sequence), now)
+        for peer in view["peers"]:
             if peer["instance"] == self._presence.instance:
                 peer["presence"], peer["closed_at"] = self._presence.state, self._presence.closed_at
-        self._agent.send(told)
+        self._agent.send(view)
 
     def _receive(self) -> None:
         for _ in range(64):  # a flood must not delay the heartbeats
@@ -162,21 +167,21 @@ class Heartbeat:
                 continue
             packet, key = known
             silent = self._is_silent(packet.sender, now)
-            answers = self._pulse.receive(packet, str(address[0]), key, now)
+            answers = self._detector.receive(packet, str(address[0]), key, now)
             if silent and packet.sender == self._presence.instance:
                 self._presence.renew()
             # The first peer lease of an epoch must be sent to the agent before the primary can rely on it.
-            self._tell(now)
+            self._notify(now)
             self._send(answers, now)
 
     def _is_silent(self, instance: str, now: int) -> bool:
-        heard = self._pulse.heard(instance)
+        heard = self._detector.heard(instance)
         return heard is not None and now - heard >= SUSPECT
 
     def _send(self, packets: Sequence[OutgoingPacket], now: int) -> None:
-        speaking = self._keys.speaking(now)
+        signing_key = self._keys.signing_key(now)
         for out in packets:
-            key = out.key or speaking
+            key = out.key or signing_key
             if key is None:
                 continue
             with contextlib.suppress(OSError):  # no route or a full queue is the same as a lost packet
@@ -187,9 +192,9 @@ class Heartbeat:
     def _greet(self, connection: Connection) -> None:
         if self._agent is not None:
             self._control.close(self._agent, "a newer agent connected")
-        connection.keep_short()
+        connection.shrink_send_buffer()
         self._agent, self._sequence = connection, 0
-        self._tell_agent(boottime())
+        self._notify_agent(boottime())
 
     def _serve(self, connection: Connection, message: dict[str, Any]) -> None:
         if connection is not self._agent:
@@ -203,19 +208,19 @@ class Heartbeat:
             return
         now = boottime()
         self._read_keys(now)
-        self._pulse.apply(state, now)
+        self._detector.apply(state, now)
         self._sequence = state.sequence
         holder = state.holder.instance if state.holder is not None and state.role != "holder" else ""
         watched = holder if holder != state.me.instance else ""
         self._presence.follow(watched, state.addresses.get(watched, ""))
-        self._tell(now)
+        self._notify(now)
 
     def _read_keys(self, now: int) -> None:
         if error := self._keys.read(now):
-            self._console.say(error)
+            self._console.log(error)
 
-    def _mark(self) -> None:
-        self._pulse.changed = True
+    def _mark_changed(self) -> None:
+        self._detector.changed = True
 
     def _stop(self) -> None:
         raise SystemExit(0)

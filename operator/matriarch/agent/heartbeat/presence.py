@@ -55,8 +55,8 @@ class Presence:
         self.closed_at: int | None = None
         self._address = ""
         self._held: socket.socket | None = None
-        self._trial: socket.socket | None = None
-        self._trial_until = 0
+        self._attempt: socket.socket | None = None
+        self._attempt_until = 0
         self._next = 0
         self._refusals = 0
         self._refused_at = 0
@@ -66,71 +66,71 @@ class Presence:
         if (instance, address) == (self.instance, self._address):
             return
         self._close_held()
-        self._close_trial()
+        self._close_attempt()
         self.instance, self._address = instance, address
         self.closed_at, self._refusals, self._next = None, 0, 0
         self._set("unknown")
 
     def renew(self) -> None:
         """Reconnect after the primary was silent and is heard again, as the old connection may not have survived."""
-        if self._held is not None and self._trial is None:
+        if self._held is not None and self._attempt is None:
             self._next = 0
 
     def due(self) -> int | None:
         """Return the time at which `tick` next has work, or None for never."""
         if not self._address:
             return None
-        return self._trial_until if self._trial is not None else self._next
+        return self._attempt_until if self._attempt is not None else self._next
 
     def tick(self, now: int) -> None:
         if not self._address:
             return
-        if self._trial is not None:
-            if now >= self._trial_until:
+        if self._attempt is not None:
+            if now >= self._attempt_until:
                 self._failed(now, refused=False)
         elif now >= self._next:
             self._connect(now)
 
     def _connect(self, now: int) -> None:
         family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
-        trial = socket.socket(family, socket.SOCK_STREAM)
-        trial.settimeout(0)
-        trial.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
-        self._trial = trial
-        self._trial_until = now + (_BOUND if self.state in {"closed", "refused"} else _FIRST_BOUND)
+        attempt = socket.socket(family, socket.SOCK_STREAM)
+        attempt.settimeout(0)
+        attempt.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+        self._attempt = attempt
+        self._attempt_until = now + (_BOUND if self.state in {"closed", "refused"} else _FIRST_BOUND)
         try:
-            trial.connect((self._address, self._port))
+            attempt.connect((self._address, self._port))
         except BlockingIOError:
-            self._selector.register(trial, selectors.EVENT_WRITE, self._decided)
+            self._selector.register(attempt, selectors.EVENT_WRITE, self._attempt_finished)
         except OSError as error:
             # An immediate error comes from the local kernel. It is a refusal only if the peer is on the same node.
             self._failed(now, refused=error.errno == errno.ECONNREFUSED)
         else:
             self._connected(now)
 
-    def _decided(self) -> None:
-        trial, now = self._trial, self._clock()
-        if trial is None:
+    def _attempt_finished(self) -> None:
+        attempt, now = self._attempt, self._clock()
+        if attempt is None:
             return
-        code = trial.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
             self._failed(now, refused=code in _REFUSALS)
         else:
             self._connected(now)
 
     def _connected(self, now: int) -> None:
-        trial, self._trial = self._trial, None
-        if trial is None:
+        attempt, self._attempt = self._attempt, None
+        if attempt is None:
             return
-        self._unregister(trial)
+        self._unregister(attempt)
         self._close_held()
-        self._held = trial
-        self._selector.register(trial, selectors.EVENT_READ, self._readable)
+        self._held = attempt
+        self._selector.register(attempt, selectors.EVENT_READ, self._readable)
         self._refusals, self._next = 0, now + _RENEW
         self._set("connected")
 
     def _failed(self, now: int, *, refused: bool) -> None:
-        self._close_trial()
+        self._close_attempt()
         if self._held is not None:
             if refused:
                 # The held connection leads to a process that no longer exists, but no close was observed.
@@ -168,7 +168,7 @@ class Presence:
         except OSError:
             by_kernel = False  # for example "no route", which this machine may have generated itself
         self._close_held()
-        self._close_trial()
+        self._close_attempt()
         self._refusals = 0
         if by_kernel:
             self.closed_at = now
@@ -189,11 +189,11 @@ class Presence:
             self._held.close()
             self._held = None
 
-    def _close_trial(self) -> None:
-        if self._trial is not None:
-            self._unregister(self._trial)
-            self._trial.close()
-            self._trial = None
+    def _close_attempt(self) -> None:
+        if self._attempt is not None:
+            self._unregister(self._attempt)
+            self._attempt.close()
+            self._attempt = None
 
     def _unregister(self, connection: socket.socket) -> None:
         with contextlib.suppress(KeyError):

@@ -26,7 +26,7 @@ class Console:
     def __init__(self, socket: Path) -> None:
         self._socket = socket
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def query(self, command: str, *, timeout: float = 2.0) -> list[Row]:
         """Run one command and return its rows.
@@ -36,9 +36,9 @@ class Console:
             Unavailable: The connection failed, or PgBouncer did not respond within `timeout` seconds.
         """
         try:
-            async with asyncio.timeout(timeout), self._turn:
+            async with asyncio.timeout(timeout), self._lock:
                 try:
-                    return await self._ask(command)
+                    return await self._execute(command)
                 except Refused:
                     raise
                 except BaseException:
@@ -53,19 +53,19 @@ class Console:
         if streams is not None:
             streams[1].close()
 
-    async def _ask(self, command: str) -> list[Row]:
+    async def _execute(self, command: str) -> list[Row]:
         if self._streams is None:
             self._streams = await asyncio.open_unix_connection(self._socket)
             self._streams[1].write(_startup(CONSOLE_DATABASE))
-            await self._answer()
+            await self._read_response()
         self._send(b"Q", command.encode() + b"\0")
-        return await self._answer()
+        return await self._read_response()
 
     def _send(self, kind: bytes, body: bytes) -> None:
         assert self._streams is not None
         self._streams[1].write(kind + struct.pack("!i", len(body) + 4) + body)
 
-    async def _answer(self) -> list[Row]:
+    async def _read_response(self) -> list[Row]:
         """Read messages up to the next ReadyForQuery, and return the rows."""
         assert self._streams is not None
         reader = self._streams[0]

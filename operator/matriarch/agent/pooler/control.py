@@ -41,7 +41,7 @@ class Control:
         if self._runner is not None:
             await self._runner.cleanup()
 
-    def _may(self, request: web.Request) -> bool:
+    def _is_authorized(self, request: web.Request) -> bool:
         transport = request.transport
         name = common_name(transport.get_extra_info("peercert") if transport is not None else None)
         cluster, _, number = name.rpartition("-")
@@ -49,7 +49,7 @@ class Control:
 
     async def pause(self, request: web.Request) -> web.StreamResponse:
         """Handle `{"seconds": 3}`. Respond with `{"paused": true}`, or false if transactions outlast that time."""
-        if not self._may(request):
+        if not self._is_authorized(request):
             return web.json_response({"reason": "Forbidden"}, status=403)
         try:
             seconds = min(float(json.loads(await request.read())["seconds"]), MOST)
@@ -59,7 +59,7 @@ class Control:
         return web.json_response({"paused": paused})
 
     async def resume(self, request: web.Request) -> web.StreamResponse:
-        if not self._may(request):
+        if not self._is_authorized(request):
             return web.json_response({"reason": "Forbidden"}, status=403)
         if self._gate is not None:
             self._gate.resume()

@@ -42,14 +42,14 @@ RECOVER = 1.0
 class Gate:
     """Pauses and resumes PgBouncer around a change of primary.
 
-    `meet` must open a session with a writable server within the given number of seconds, or raise Unavailable.
+    `connect` must open a session with a writable server within the given number of seconds, or raise Unavailable.
     """
 
-    def __init__(self, socket: Path, meet: Callable[[float], Awaitable[Sentinel]]) -> None:
+    def __init__(self, socket: Path, connect: Callable[[float], Awaitable[Sentinel]]) -> None:
         self._socket = socket
         self.console = Console(socket)
         self._pausing = Console(socket)
-        self._meet = meet
+        self._connect = connect
         self._sentinel: Sentinel | None = None
         self._held: asyncio.Task[None] | None = None
         self._leaving: Identity | None = None  # the outgoing primary of the latest hold
@@ -61,7 +61,7 @@ class Gate:
         return self._held is not None and not self._held.done()
 
     @property
-    def sees(self) -> str | None:
+    def connected_instance(self) -> str | None:
         """The name of the instance that the sentinel is connected to."""
         return self._sentinel.identity.instance if self._sentinel is not None else None
 
@@ -73,7 +73,7 @@ class Gate:
                 await asyncio.wait([self._held])
             if self._sentinel is None:
                 try:
-                    self._keep(await self._meet(LONGEST))
+                    self._adopt_sentinel(await self._connect(LONGEST))
                 except Unavailable as e:
                     if str(e) != self._problem:
                         log.warning("cannot connect to the primary: %s", e)
@@ -98,19 +98,19 @@ class Gate:
         if self._sentinel is None and not self.held:
             # Identify the current primary, because the hold must last until there is a different one.
             with contextlib.suppress(Unavailable):
-                self._keep(await self._meet(seconds))
+                self._adopt_sentinel(await self._connect(seconds))
         if not self.held:
             self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + HOLD)
         end = asyncio.get_running_loop().time() + seconds
-        nap = 0.002  # Poll quickly, because most transactions end at once and clients are already waiting.
+        delay = 0.002  # Poll quickly, because most transactions end at once and clients are already waiting.
         while self.held and (left := end - asyncio.get_running_loop().time()) > 0:
             try:
                 if not await self._busy(timeout=left):
                     return True
             except MatriarchError as e:
                 log.warning("cannot check for running transactions during the pause: %s", e)
-            await asyncio.sleep(nap)
-            nap = min(2 * nap, 0.01)
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, 0.01)
         return False
 
     def resume(self) -> None:
@@ -122,11 +122,11 @@ class Gate:
         if self._held is not None:
             self._held.cancel()
             await asyncio.wait([self._held])
-        self._forget()
+        self._close_sentinel()
         self._pausing.close()
         self.console.close()
 
-    async def moved(self, addresses: Collection[str]) -> None:
+    async def endpoints_changed(self, addresses: Collection[str]) -> None:
         """Handle a change of the write Service's endpoints, so that no client gets a response from the old primary."""
         sentinel = self._sentinel
         if sentinel is not None and not sentinel.lost.is_set():
@@ -136,7 +136,7 @@ class Gate:
                 # The Service moves ahead of a switchover. The old primary's shutdown will end its remaining sessions,
                 # unless the switchover is cancelled.
                 return
-        self._forget()
+        self._close_sentinel()
         if not self.held:
             self._hold(None, HOLD)
         try:
@@ -160,9 +160,9 @@ class Gate:
     def _hold(self, before: Identity | None, seconds: float) -> None:
         self._released.clear()
         self._leaving = before
-        self._held = asyncio.create_task(self._until_served(before, seconds))
+        self._held = asyncio.create_task(self._hold_until_new_primary(before, seconds))
 
-    async def _until_served(self, before: Identity | None, seconds: float) -> None:
+    async def _hold_until_new_primary(self, before: Identity | None, seconds: float) -> None:
         pause = asyncio.create_task(self._pause(seconds))
         loop = asyncio.get_running_loop()
         began = loop.time()
@@ -170,19 +170,19 @@ class Gate:
         limit = SHORTEST if before is None else 2 * SHORTEST
         try:
             while loop.time() - began < seconds:
-                await self._while_there(before)
+                await self._wait_for_old_primary(before)
                 if self._released.is_set():
                     break
                 asked = loop.time()
                 try:
-                    found = await self._meet(limit)
+                    found = await self._connect(limit)
                 except Unavailable:
                     if loop.time() - asked >= limit:
                         limit = min(limit * 2, LONGEST)
                         continue  # the timeout has already served as the delay
                 else:
                     if found.identity != before and not found.lost.is_set():
-                        self._forget()
+                        self._close_sentinel()
                         self._sentinel = found
                         # The old primary's disk may be hung, in which case it never closes its connections.
                         if before is not None:
@@ -199,7 +199,7 @@ class Gate:
             await self._resume()
             log.info("clients were held for %.0f ms", (loop.time() - began) * 1000)
 
-    async def _while_there(self, before: Identity | None) -> None:
+    async def _wait_for_old_primary(self, before: Identity | None) -> None:
         """Wait until the outgoing primary closes the sentinel, or the hold is released.
 
         An earlier probe would be one more login on that server, and would slow down the shutdown that clients are
@@ -233,13 +233,13 @@ class Gate:
             else:
                 return
 
-    def _keep(self, found: Sentinel) -> None:
+    def _adopt_sentinel(self, found: Sentinel) -> None:
         if self._sentinel is None:
             self._sentinel = found
         else:  # another task connected first
             found.close()
 
-    def _forget(self) -> None:
+    def _close_sentinel(self) -> None:
         if self._sentinel is not None:
             self._sentinel.close()
             self._sentinel = None

@@ -48,7 +48,7 @@ total is less than the Pod's termination grace period.
 class Environment:
     cluster: str
     namespace: str
-    door: str
+    kind: str
 
     @classmethod
     def read(cls) -> Environment:
@@ -56,7 +56,7 @@ class Environment:
 
     @property
     def service(self) -> str:
-        return f"{self.cluster}-{self.door}"
+        return f"{self.cluster}-{self.kind}"
 
     @property
     def host(self) -> str:
@@ -64,7 +64,7 @@ class Environment:
 
     @property
     def settings(self) -> Path:
-        return SETTINGS / f"pgbouncer-{self.door}.ini"
+        return SETTINGS / f"pgbouncer-{self.kind}.ini"
 
 
 class Mounted:
@@ -75,7 +75,7 @@ class Mounted:
         self._read = read
         self._known = self._stamps()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         now = self._stamps()
         if now != self._known:
             await self._read()
@@ -95,12 +95,12 @@ class Pooler:
         self.mounted = Mounted(files, self._reload)
         self.console = Console(SOCKET)
         self.gate = (
-            Gate(SOCKET, lambda seconds: connect_to_primary(env.host, TLS, seconds)) if env.door == "rw" else None
+            Gate(SOCKET, lambda seconds: connect_to_primary(env.host, TLS, seconds)) if env.kind == "rw" else None
         )
         self.kube = Kube.connect(timeout=5.0, manager="matriarch-pooler")
         self.ending = asyncio.Event()
         self.up = False
-        self.led: frozenset[str] | None = None
+        self.endpoints: frozenset[str] | None = None
         """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
 
     async def run(self) -> int:
@@ -168,7 +168,7 @@ class Pooler:
         """Reload the settings and certificates when their mounted files change. This disconnects no client."""
         while True:
             await asyncio.sleep(FILE_POLL_INTERVAL)
-            await self.mounted.look()
+            await self.mounted.poll()
 
     async def _reload(self) -> None:
         self.tls.refresh()
@@ -179,19 +179,19 @@ class Pooler:
         """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""
         async for kind, obj in self.kube.watch("EndpointSlice", self.env.namespace, name=self.env.service):
             now = frozenset(a for e in obj.get("endpoints") or () for a in e.get("addresses") or ())
-            if kind == "DELETED" or now == self.led:
+            if kind == "DELETED" or now == self.endpoints:
                 continue
-            if self.led is None:
-                self.led = now
+            if self.endpoints is None:
+                self.endpoints = now
                 continue
             log.info("Service %s routes to %s", self.env.service, ", ".join(sorted(now)) or "no endpoints")
             if self.gate is not None:
-                await self.gate.moved(now)
+                await self.gate.endpoints_changed(now)
             else:
                 await self.console.query("RECONNECT")
                 if now:
                     await first_login(SOCKET)
-            self.led = now  # Updated last, so that after a failure the restarted watch sees the difference again.
+            self.endpoints = now  # Updated last, so that after a failure the restarted watch sees the difference again.
 
 
 def main() -> None:

@@ -32,13 +32,13 @@ from before protocol 3.0, where the text follows without a length. Existing sess
 class BackgroundQuery:
     """A query that starts immediately and never blocks.
 
-    `words` are the startup parameters: user, database and session settings. The constructor raises OSError if no server
-    is listening at `path`.
+    `parameters` are the startup parameters: user, database and session settings. The constructor raises OSError if no
+    server is listening at `path`.
     """
 
-    def __init__(self, path: Path, words: Mapping[str, str], statement: str) -> None:
-        hello = struct.pack("!i", _PROTOCOL) + b"".join(f"{k}\0{v}\0".encode() for k, v in words.items()) + b"\0"
-        self._heard = bytearray()
+    def __init__(self, path: Path, parameters: Mapping[str, str], statement: str) -> None:
+        startup = struct.pack("!i", _PROTOCOL) + b"".join(f"{k}\0{v}\0".encode() for k, v in parameters.items()) + b"\0"
+        self._response = bytearray()
         self.out_of_ids = False  # set if the server responds but cannot write, for lack of transaction IDs
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -46,7 +46,7 @@ class BackgroundQuery:
             self._socket.connect(str(path))
             # The server may already have sent an error and disconnected.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                self._socket.sendall(_sized(hello) + b"Q" + _sized(statement.encode() + b"\0") + _GOODBYE)
+                self._socket.sendall(_sized(startup) + b"Q" + _sized(statement.encode() + b"\0") + _GOODBYE)
         except OSError:
             self._socket.close()
             raise
@@ -57,24 +57,24 @@ class BackgroundQuery:
         For a commit, success means that it is on disk. A server that is out of connections, processes or transaction
         IDs is still responsive, so those errors count as success.
         """
-        over = False
+        closed = False
         with contextlib.suppress(BlockingIOError):
             try:
                 while more := self._socket.recv(4096):
-                    self._heard += more
-                over = True
+                    self._response += more
+                closed = True
             except ConnectionError:
-                over = True
-        if _NO_FORK.match(self._heard):
+                closed = True
+        if _NO_FORK.match(self._response):
             return True
-        for kind, content in _messages(bytes(self._heard)):
+        for kind, content in _messages(bytes(self._response)):
             if kind == b"C":
                 return True
             if kind == b"E":
-                said = content.split(b"\0")
-                self.out_of_ids = _NO_IDS in said
-                return not _ANSWERS.isdisjoint(said)
-        return False if over else None
+                error_fields = content.split(b"\0")
+                self.out_of_ids = _NO_IDS in error_fields
+                return not _ANSWERS.isdisjoint(error_fields)
+        return False if closed else None
 
     def close(self) -> None:
         """Close the socket, whether or not the statement has finished."""
@@ -86,12 +86,12 @@ def _sized(content: bytes) -> bytes:
     return struct.pack("!i", len(content) + 4) + content
 
 
-def _messages(heard: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _messages(response: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield the type and the body of each complete message."""
     at = 0
-    while at + 5 <= len(heard):
-        end = at + 1 + int.from_bytes(heard[at + 1 : at + 5], "big")
-        if end > len(heard) or end < at + 5:
+    while at + 5 <= len(response):
+        end = at + 1 + int.from_bytes(response[at + 1 : at + 5], "big")
+        if end > len(response) or end < at + 5:
             return
-        yield heard[at : at + 1], heard[at + 5 : end]
+        yield response[at : at + 1], response[at + 5 : end]
         at = end

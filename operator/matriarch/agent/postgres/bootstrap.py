@@ -78,7 +78,7 @@ class Bootstrap:
     def __init__(self, handle: ServerHandle) -> None:
         self._handle = handle
 
-    async def admit(self, *, timeout: float = 10.0) -> None:
+    async def grant_connect(self, *, timeout: float = 10.0) -> None:
         """Grant CONNECT to Matriarch's roles wherever they lack it, including in new or newly restricted databases."""
         async with self._handle.sessions.new("grant CONNECT", timeout) as session:
             for (statement,) in await session.fetch(_ADMIT):
@@ -104,8 +104,8 @@ class Bootstrap:
         return the name of that earlier database. Otherwise return an empty string.
         """
         async with self._handle.sessions.new("bootstrap", timeout) as session:
-            for role, rights in _ROLES.items():
-                await _ensure_role(session, role, f"{rights} NOSUPERUSER NOCREATEDB NOCREATEROLE PASSWORD NULL")
+            for role, attributes in _ROLES.items():
+                await _ensure_role(session, role, f"{attributes} NOSUPERUSER NOCREATEDB NOCREATEROLE PASSWORD NULL")
                 # A login trigger could lock these roles out by failing, blocking or writing. Most cannot write.
                 await session.execute(f"ALTER ROLE {role} SET event_triggers = off")
                 # A user may have made `serializable` the default, and standbys reject queries at that level.
@@ -134,7 +134,7 @@ class Bootstrap:
             await _ensure_password(session, owner, owner_password)
             await _ensure_password(session, "postgres", superuser_password)
             exists, former = await _ensure_database(session, database, owner, opened=opened)
-        await self.admit(timeout=timeout)
+        await self.grant_connect(timeout=timeout)
         # Catalog privileges are per database. Databases created later inherit them from template1.
         for each in dict.fromkeys(("postgres", "template1", *([database] if exists else []))):
             async with self._handle.sessions.new("bootstrap", timeout, database=each) as session:
@@ -145,9 +145,9 @@ class Bootstrap:
 _MADE = "made database "
 
 
-async def _ensure_role(session: asyncpg.Connection[asyncpg.Record], role: str, rights: str) -> None:
+async def _ensure_role(session: asyncpg.Connection[asyncpg.Record], role: str, attributes: str) -> None:
     exists = await session.fetchval("SELECT true FROM pg_roles WHERE rolname = $1", role)
-    await session.execute(f"{'ALTER' if exists else 'CREATE'} ROLE {_name(role)} WITH {rights}")
+    await session.execute(f"{'ALTER' if exists else 'CREATE'} ROLE {_name(role)} WITH {attributes}")
 
 
 async def _ensure_database(

@@ -120,7 +120,7 @@ class Cloning:
         self._lifecycle = lifecycle
         self._waldump = waldump
         # The source whose requested checkpoint is still running, and the earliest time for another request.
-        self._hurried = ("", 0.0)
+        self._pending_checkpoint = ("", 0.0)
 
     async def clone(
         self, source: Upstream, *, progress: Progress | None = None, keep_old: bool = True, stall: float = 120.0
@@ -143,14 +143,14 @@ class Cloning:
             await files.in_thread(stall, files.remove_tree, folder)
         conninfo = await self._conninfo(source, role=CLONE_ROLE, database=None, purpose="clone")
         if not keep_old:
-            await self._assert_copied_by(source, conninfo)
+            await self._assert_source_accepts_clone(source, conninfo)
             await files.in_thread(stall, self._remove_data)
         async with _removed_if_it_fails(new, stall):
             await self._copy_into(new, source, conninfo, stall, progress)
         # pg_basebackup has synced all files, so this rename is the commit point of the clone.
         await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
         self._handle.stream = None
-        self._handle.leads = False
+        self._handle.is_primary = False
         await files.in_thread(stall, self._datadir.complete_renames)
 
     async def _copy_into(
@@ -172,12 +172,12 @@ class Cloning:
             await files.in_thread(stall, files.remove_tree, new)
             done = await tools.run(copy, stall=stall, on_line=_reporter("copy", progress))
         if done.status != 0:
-            msg = f"{source.instance} could not be cloned: {done.complaint}"
+            msg = f"{source.instance} could not be cloned: {done.error_line}"
             raise Unavailable(msg)
         verify = [self._handle.tool("pg_verifybackup"), "--progress", str(new)]
         done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress))
         if done.status != 0:
-            msg = f"the clone of {source.instance} is damaged: {done.complaint}"
+            msg = f"the clone of {source.instance} is damaged: {done.error_line}"
             raise Corrupt(msg)
         await files.in_thread(DISK, mark_wal_unarchived, new)
 
@@ -204,18 +204,18 @@ class Cloning:
             files.rename_durably(self._handle.paths.pgdata, new)
             files.remove_tree(new)
 
-    async def _assert_copied_by(self, source: Upstream, conninfo: str) -> None:
+    async def _assert_source_accepts_clone(self, source: Upstream, conninfo: str) -> None:
         """Check that the source accepts a replication connection and has a free WAL sender.
 
         This runs before the only local copy of the data is removed.
         """
-        ask = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
-        done = await tools.run([*ask, f"--dbname={conninfo} replication=true"], timeout=30.0)
+        psql = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM"]
+        done = await tools.run([*psql, f"--dbname={conninfo} replication=true"], timeout=30.0)
         if done.status != 0:
-            msg = f"cannot start a clone from {source.instance}, so the local data is kept: {done.complaint}"
+            msg = f"cannot start a clone from {source.instance}, so the local data is kept: {done.error_line}"
             raise Unavailable(msg)
 
-    async def fill(self, make: Callable[[Path], Awaitable[None]]) -> None:
+    async def replace_with(self, make: Callable[[Path], Awaitable[None]]) -> None:
         """Replace the data directory as `clone()` does, with a copy that `make` produces.
 
         `make` receives an empty directory, and must fill and sync it. Processes that it starts must use that directory
@@ -230,7 +230,7 @@ class Cloning:
             await make(new)
         await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
         self._handle.stream = None
-        self._handle.leads = False
+        self._handle.is_primary = False
         await files.in_thread(_REMOVAL, self._datadir.complete_renames)
 
     async def rewind(self, source: Upstream, *, timeout: float = 300.0) -> RewindResult:
@@ -246,7 +246,7 @@ class Cloning:
         if await files.in_thread(DISK, marker.exists):
             return RewindResult(done=False, unusable=True, reason="an earlier rewind did not finish")
         async with files.ends_within(timeout, "the old primary was not rewound"):
-            if not await self._make_clean(timeout):
+            if not await self._ensure_clean_shutdown(timeout):
                 return RewindResult(done=False, reason="the data directory could not be shut down cleanly")
         await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
@@ -266,15 +266,17 @@ class Cloning:
             if not result.done and not result.refused:
                 return replace(result, unusable=True)
             if result.done and not result.needless:
-                back = await files.in_thread(_REMOVAL, restore_preserved_wal, self._handle.paths.pgdata, kept, waiting)
-                log.info("rewind finished; restored %d required WAL files", len(back))
+                restored = await files.in_thread(
+                    _REMOVAL, restore_preserved_wal, self._handle.paths.pgdata, kept, waiting
+                )
+                log.info("rewind finished; restored %d required WAL files", len(restored))
             await files.in_thread(DISK, files.remove_durably, marker)
         finally:
             with suppress(Unavailable):
                 await files.in_thread(_REMOVAL, files.remove_tree, kept)
         return result
 
-    async def awaits_checkpoint(self, source: Upstream) -> str:
+    async def rewind_blocker(self, source: Upstream) -> str:
         """Return why a rewind from `source` must wait, or an empty string if it can start.
 
         A rewind must wait for the source's first checkpoint after its promotion, and this method requests an immediate
@@ -287,17 +289,17 @@ class Cloning:
         """
         await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
-        ask = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
-        done = await tools.run([*ask, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
+        psql = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
+        done = await tools.run([*psql, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
         if done.status == 0 and done.out.strip() == "f":
             early = f"{source.instance} was just promoted and has not finished its first checkpoint"
             now = asyncio.get_running_loop().time()
-            if self._hurried[0] == source.instance and now < self._hurried[1]:
+            if self._pending_checkpoint[0] == source.instance and now < self._pending_checkpoint[1]:
                 return early
             try:
-                done = await tools.run([*ask, "--command=CHECKPOINT"], timeout=_CHECKPOINT)
+                done = await tools.run([*psql, "--command=CHECKPOINT"], timeout=_CHECKPOINT)
             except Unavailable:  # the checkpoint continues on the source
-                self._hurried = (source.instance, now + _HURRY)
+                self._pending_checkpoint = (source.instance, now + _HURRY)
                 return early
         if done.status == _NO_CONNECTION and not any(words in done.err for words in _PERMANENT_ERRORS):
             raise Unavailable(f"{source.instance} does not accept connections for a rewind")
@@ -321,7 +323,7 @@ class Cloning:
             raise Unavailable(str(e)) from e
         return present
 
-    async def _make_clean(self, timeout: float) -> bool:
+    async def _ensure_clean_shutdown(self, timeout: float) -> bool:
         """Bring the directory to the clean shutdown state that pg_rewind requires, and return whether that worked.
 
         If necessary, start a standby without an upstream to replay the local WAL, then stop it.
@@ -335,23 +337,23 @@ class Cloning:
         try:
             await self._lifecycle.start_standby(None, timeout=min(timeout, _READY_WITHIN))
         except Unavailable:
-            await self._at_rest(timeout)
+            await self._wait_until_replay_is_idle(timeout)
         if not await self._lifecycle.stop("fast", timeout):
             await self._lifecycle.stop("immediate", timeout)
             return False
         control = await self._datadir.control_data()
         return control is not None and control.clean
 
-    async def _at_rest(self, timeout: float) -> None:
+    async def _wait_until_replay_is_idle(self, timeout: float) -> None:
         """Wait until all local WAL has been replayed. The standby may never accept connections (see `waldump`)."""
         end, before = asyncio.get_running_loop().time() + timeout, None
         while self._handle.postmaster() is not None:
-            over = self._waldump.sleeps_over()
-            if over is not None and over == before:
+            awaited = self._waldump.awaited_segment()
+            if awaited is not None and awaited == before:
                 return
             if asyncio.get_running_loop().time() > end:
                 break
-            before = over
+            before = awaited
             await asyncio.sleep(_REST)
         msg = "PostgreSQL did not finish replaying the local WAL, which a rewind requires"
         raise Unavailable(msg)
@@ -380,9 +382,9 @@ async def _run_pg_rewind(argv: Sequence[str], stall: float) -> RewindResult:
         return RewindResult(done=False, reason=str(e))
     if done.status == 0:
         return RewindResult(done=True, needless="no rewind required" in done.err)
-    met = "connection to server" in done.err and "connected to server" not in done.err
-    refused = met and not any(words in done.err for words in _PERMANENT_ERRORS)
-    return RewindResult(done=False, refused=refused, reason=done.complaint)
+    connection_failed = "connection to server" in done.err and "connected to server" not in done.err
+    refused = connection_failed and not any(words in done.err for words in _PERMANENT_ERRORS)
+    return RewindResult(done=False, refused=refused, reason=done.error_line)
 
 
 _PERMANENT_ERRORS = ("no pg_hba.conf entry", "authentication failed", "permission denied", "does not exist")

@@ -43,7 +43,7 @@ class DataDirectory:
     def __init__(self, handle: ServerHandle) -> None:
         self._handle = handle
 
-    async def settle(self, *, timeout: float = 600.0) -> None:
+    async def recover_interrupted(self, *, timeout: float = 600.0) -> None:
         """Finish or undo any operation that a crash interrupted. Call this first after the agent starts.
 
         If a postmaster has outlived the previous agent, adopt it and change nothing else.
@@ -55,7 +55,7 @@ class DataDirectory:
 
     async def initdb(self, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
-        if await files.in_thread(DISK, self._anything_here):
+        if await files.in_thread(DISK, self._has_any_data):
             msg = f"{self._handle.paths.pgdata} already contains a database; refusing to run initdb"
             raise Refused(msg, reason="DataDirectoryExists")
         new = self.sibling("new")
@@ -63,7 +63,7 @@ class DataDirectory:
         await files.in_thread(timeout, files.remove_tree, new)
         done = await tools.run([self._handle.tool("initdb"), "-D", str(new), *_INITDB], timeout=timeout)
         if done.status != 0:
-            msg = f"initdb failed: {done.complaint}"
+            msg = f"initdb failed: {done.error_line}"
             raise Unavailable(msg)
         # initdb has synced all files, so this rename is the commit point.
         await files.in_thread(DISK, files.rename_durably, new, self._handle.paths.pgdata)
@@ -83,18 +83,18 @@ class DataDirectory:
             [self._handle.tool("pg_controldata"), "-D", str(self._handle.paths.pgdata)], timeout=timeout
         )
         if done.status != 0:
-            msg = f"the control file cannot be read: {done.complaint}"
+            msg = f"the control file cannot be read: {done.error_line}"
             raise Corrupt(msg)
         return parse_controldata(done.out)
 
-    async def holds(self) -> dict[str, int]:
+    async def required_limits(self) -> dict[str, int]:
         """Return the number of slots and prepared transactions on disk, keyed by the setting that limits each.
 
         PostgreSQL fails to start if a setting is lower than this number.
         """
-        return await files.in_thread(DISK, self._holds)
+        return await files.in_thread(DISK, self._required_limits)
 
-    def _holds(self) -> dict[str, int]:
+    def _required_limits(self) -> dict[str, int]:
         slots = [p for p in (self._handle.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
         # This file has a 4-byte magic number, 16 bytes per replication origin and a 4-byte checksum. Each subscription
         # has an origin, and `max_replication_slots` limits origins too.
@@ -129,7 +129,7 @@ class DataDirectory:
         """Return the history of the newest real timeline in pg_wal, oldest switch first. It is empty on timeline 1."""
         return list(await files.in_thread(timeout, wal_files.newest_history, self._handle.pg_wal))
 
-    async def former_segments(self) -> int:
+    async def count_old_timeline_segments(self) -> int:
         """Return the number of segments in pg_wal that belong to earlier timelines."""
         return await files.in_thread(DISK, wal_files.former_segments, self._handle.pg_wal)
 
@@ -145,7 +145,7 @@ class DataDirectory:
     def sibling(self, suffix: str) -> Path:
         return self._handle.paths.pgdata.with_name(f"{self._handle.paths.pgdata.name}.{suffix}")
 
-    def _anything_here(self) -> bool:
+    def _has_any_data(self) -> bool:
         return any(p.exists() for p in (self._handle.paths.pgdata, self.sibling("ready"), self.sibling("old")))
 
     def complete_renames(self) -> None:
@@ -173,7 +173,7 @@ class DataDirectory:
         if process is None or process.state in "ZX" or pid not in processes.working_in(self._handle.paths.pgdata):
             return False
         self._handle.process = process
-        self._handle.leads = not (self._handle.paths.pgdata / "standby.signal").exists()
+        self._handle.is_primary = not (self._handle.paths.pgdata / "standby.signal").exists()
         return True
 
     async def kill_orphaned_tools(self) -> None:

@@ -31,12 +31,12 @@ class ExternalSource:
         conninfo = replication_conninfo(
             source, purpose="look", folder=str(self._handle.paths.source_keys), present=present
         )
-        words = (await self._ask(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
+        words = (await self._query(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
         try:
             identifier, timeline = str(int(words[0])), int(words[1])
             if timeline == 1:
                 return SourceStatus(identifier, timeline)
-            _, bar, text = (await self._ask(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")
+            _, bar, text = (await self._query(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")
             line = parse_history(timeline, text)
         except (IndexError, ValueError) as e:
             msg = f"{source.hostname} sent a response that is not valid for PostgreSQL: {e}"
@@ -46,10 +46,10 @@ class ExternalSource:
             raise Unavailable(msg)
         return SourceStatus(identifier, timeline, line)
 
-    async def _ask(self, conninfo: str, command: str, source: Upstream, timeout: float) -> str:
+    async def _query(self, conninfo: str, command: str, source: Upstream, timeout: float) -> str:
         argv = [self._handle.tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]
         done = await tools.run(argv, timeout=timeout)
         if done.status != 0:
-            msg = f"cannot query {source.hostname} port {source.port}: {done.complaint}"
+            msg = f"cannot query {source.hostname} port {source.port}: {done.error_line}"
             raise Unavailable(msg)
         return done.out

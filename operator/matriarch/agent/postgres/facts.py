@@ -131,7 +131,8 @@ class Slot:
 
     - `restart_lsn` is None while the slot retains no WAL.
     - `lost` means that WAL which the slot needs has been removed.
-    - `rows` means that the slot has an `xmin` or `catalog_xmin`, and so retains dead rows for a member's queries.
+    - `retains_rows` means that the slot has an `xmin` or `catalog_xmin`, and so retains dead rows for a member's
+      queries.
     - `stale` means that the slot retains rows on a standby, left over from when its member streamed from this server.
     """
 
@@ -140,20 +141,20 @@ class Slot:
     restart_lsn: int | None
     lost: bool
     stale: bool = False
-    rows: bool = False
+    retains_rows: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class LogicalSlot:
     """A logical slot with `failover` enabled.
 
-    `copy` is true for a synchronized copy on a standby. `whole` is true if the slot is usable after a promotion.
+    `synced` is true for a synchronized copy on a standby. `usable` is true if the slot is usable after a promotion.
     """
 
     name: str
     pid: int | None
-    copy: bool
-    whole: bool
+    synced: bool
+    usable: bool
     confirmed_lsn: int
 
 

@@ -51,7 +51,7 @@ def write_durably(path: Path, content: str | bytes, mode: int = 0o600, *, flush:
     """
     if RESERVE is None:
         return _write_once(path, content, mode, flush=flush)
-    return RESERVE.with_room(lambda: _write_once(path, content, mode, flush=flush))
+    return RESERVE.retry_if_full(lambda: _write_once(path, content, mode, flush=flush))
 
 
 def _write_once(path: Path, content: str | bytes, mode: int, *, flush: bool) -> bool:

@@ -139,15 +139,15 @@ class Following:
         self._handle.require_running("report its WAL position")
         async with files.ends_within(timeout, "the local WAL was not replayed"):
             end = await self.wait_for_end_of_wal()
-            if not self._handle.leads and await self.drop_abandoned_timelines(end, (), timeout):
+            if not self._handle.is_primary and await self.drop_abandoned_timelines(end, (), timeout):
                 end = await self.wait_for_end_of_wal()
             return end
 
-    async def reaches(self, lsn: int) -> bool:
+    async def contains_lsn(self, lsn: int) -> bool:
         """Return whether the local WAL contains the byte before `lsn`. Raise Unavailable if the disk times out."""
         return await files.in_thread(DISK, wal_files.contains_lsn, self._handle.pg_wal, lsn)
 
-    async def replayed_all(self, *, timeout: float = 10.0) -> None:
+    async def wait_until_replayed(self, *, timeout: float = 10.0) -> None:
         """Wait until all WAL fetched from the source's archive has been replayed.
 
         The archive must already have stopped delivering WAL. Raise Unavailable on a timeout.
@@ -167,7 +167,7 @@ class Following:
         row = await self._handle.sessions.fetchrow("terminate client sessions", _END_SESSIONS, timeout=timeout)
         return int(row["ended"])
 
-    async def send_clients_away(self, *, timeout: float = 2.0) -> None:
+    async def disconnect_clients(self, *, timeout: float = 2.0) -> None:
         """Terminate client sessions until only Matriarch's own and the superuser's remain.
 
         The connection gate must already be closed. A backend appears in `pg_stat_activity` only after it has passed the
@@ -177,13 +177,13 @@ class Following:
         if (postmaster := self._handle.postmaster()) is None:
             return
         await asyncio.sleep(_RELOADS)
-        coming = {p.pid: p for p in processes.children(postmaster) if not processes.is_logger(processes.title(p.pid))}
+        unlisted = {p.pid: p for p in processes.children(postmaster) if not processes.is_logger(processes.title(p.pid))}
         async with files.ends_within(timeout, "a client session did not terminate"):
             while True:
                 rows = await self._handle.sessions.fetch("disconnect clients", _SEND_AWAY, timeout=timeout)
                 known = {row["pid"] for row in rows}
-                coming = {pid: p for pid, p in coming.items() if pid not in known and processes.alive(p)}
-                if not coming and not any(row["ended"] is not None for row in rows):
+                unlisted = {pid: p for pid, p in unlisted.items() if pid not in known and processes.alive(p)}
+                if not unlisted and not any(row["ended"] is not None for row in rows):
                     return
                 await asyncio.sleep(_POLL)
 

@@ -36,17 +36,17 @@ class ServerHandle:
         self.settings: ServerSettings | None = None
         # True while the files have higher limits than the spec and must be rewritten later (see
         # `settings.is_raised_by_floors`).
-        self.held_up = False
+        self.limits_raised = False
         self.stream: StreamSettings | None = None  # cached content of the stream file; None until read
-        self._stream_turn = asyncio.Lock()
-        self._stream_files = threading.Lock()
+        self._stream_lock = asyncio.Lock()
+        self._stream_file_lock = threading.Lock()
         self._written: StreamSettings | None = None  # what this process last wrote; None if uncertain
         self._stream_sequence = 0
         self.main_config = ""  # matriarch.conf as last written
         # matriarch.conf as of the last start, successful or not. None if an earlier agent started the server.
         self.started_with: str | None = None
         self.process: processes.Process | None = None
-        self.leads = False  # whether the running server was started as a primary or promoted
+        self.is_primary = False  # whether the running server was started as a primary or promoted
         self.timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
 
     @property
@@ -109,7 +109,7 @@ class ServerHandle:
         server is not reloaded. The file is not fsynced, because every start rewrites it and an election cannot wait for
         the disk.
         """
-        async with self._stream_turn:
+        async with self._stream_lock:
             before = await self.stream_settings()
             wanted = change(before)
             if key is None and wanted == before == self._written:
@@ -123,7 +123,7 @@ class ServerHandle:
 
     def _write_stream(self, sequence: int, wanted: StreamSettings, key: bool | None) -> bool:
         # A write that hung until its caller timed out must not overwrite a newer one. That could undo a promise.
-        with self._stream_files:
+        with self._stream_file_lock:
             if sequence != self._stream_sequence:
                 return False
             if key is True:

@@ -22,7 +22,7 @@ from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.agent.postgres.logical_slots import LogicalSlots
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres.config.hba import render_hba, render_ident
-from matriarch.postgres.config.preload import CLOSED, DOOR, Door
+from matriarch.postgres.config.preload import CLOSED, DOOR, GateMode
 from matriarch.postgres.config.settings import (
     MAIN_FILE,
     ServerSettings,
@@ -40,7 +40,7 @@ from matriarch.postgres.version import check_version, parse_version
 log = logging.getLogger(__name__)
 
 _SIGNALS = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
-_LAST_LOOK = 0.02  # seconds between checks for processes that delay a shutdown
+_EXIT_POLL = 0.02  # seconds between checks for processes that delay a shutdown
 _LATE_SENDERS = 0.5  # seconds that a shutdown waits for WAL senders whose standbys need not receive all WAL
 _PREPARED = "max_prepared_transactions"
 _AUTO_CONF = "# ALTER SYSTEM is switched off.\n"
@@ -59,8 +59,8 @@ class Lifecycle:
         self._datadir = datadir
         self._logical = logical
         self._version_checked = False
-        # Cached result of `clients_wait()`, and the postmaster that it applies to.
-        self._doorkeeper: tuple[processes.Process | None, bool] | None = None
+        # Cached result of `gate_holds_clients()`, and the postmaster that it applies to.
+        self._gate_library_loaded: tuple[processes.Process | None, bool] | None = None
 
     async def configure(self, settings: ServerSettings, *, timeout: float = 10.0) -> bool:
         """Write the configuration files for `settings`, reload the server, and return whether anything changed.
@@ -72,14 +72,14 @@ class Lifecycle:
         self._handle.sessions.port = settings.port
         if self._handle.postmaster() is None:
             return False
-        floors = await self._floors(None if self._handle.leads else await self._datadir.control_data())
+        floors = await self._minimum_limits(None if self._handle.is_primary else await self._datadir.control_data())
         changed = await files.in_thread(timeout, self._write_files, floors)
-        self._handle.held_up = is_raised_by_floors(settings.parameters, floors)
+        self._handle.limits_raised = is_raised_by_floors(settings.parameters, floors)
         if changed:
             await self._handle.reload()
         return changed
 
-    async def set_door(self, door: Door, *, timeout: float = 5.0) -> None:
+    async def set_gate(self, gate: GateMode, *, timeout: float = 5.0) -> None:
         """Set the connection gate, which controls whether clients other than Matriarch's own roles can connect.
 
         This applies one part of `configure()`. Existing sessions are not affected. While the gate is closed, new
@@ -89,8 +89,8 @@ class Lifecycle:
         if self._handle.settings is None:
             msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
-        self._handle.settings = replace(self._handle.settings, door=door)
-        if self._handle.postmaster() is not None and await files.in_thread(timeout, self._write_door):
+        self._handle.settings = replace(self._handle.settings, gate=gate)
+        if self._handle.postmaster() is not None and await files.in_thread(timeout, self._write_gate):
             await self._handle.reload()
 
     async def reload_tls(self) -> bool:
@@ -115,7 +115,9 @@ class Lifecycle:
             raise Refused(msg, reason="NotConsistent")
         await files.in_thread(DISK, self._write_signal, standby=False)
         slots = self._handle.settings.standby_slots if self._handle.settings else ()
-        await self._handle.change_stream(lambda s: StreamSettings(self._first_names(s), standby_slots=slots), key=False)
+        await self._handle.change_stream(
+            lambda s: StreamSettings(self._initial_standby_names(s), standby_slots=slots), key=False
+        )
         await self._launch(timeout)
 
     async def start_standby(
@@ -131,7 +133,7 @@ class Lifecycle:
         """
         await self._prepare(primary=False, timeout=timeout, line=line)
         await files.in_thread(DISK, self._write_signal, standby=True)
-        await self._follow(upstream)
+        await self._write_upstream(upstream)
         await self._launch(timeout)
 
     async def stop(
@@ -148,12 +150,12 @@ class Lifecycle:
         lists the PIDs of senders that are terminated if this takes too long.
 
         With `final`, return as soon as no WAL remains to be written or sent. The caller must then wait for the exit
-        with `ended()`, because the archiver still runs one more command and the postmaster saves extension state such
-        as that of pg_stat_statements.
+        with `wait_until_exited()`, because the archiver still runs one more command and the postmaster saves extension
+        state such as that of pg_stat_statements.
         """
         if mode == "fast" and self._handle.postmaster() is not None:
             with suppress(MatriarchError):  # a slow logical consumer would delay a fast stop by a minute
-                await self._logical.end_consumers(timeout=1.0)
+                await self._logical.terminate_consumers(timeout=1.0)
         await self._handle.sessions.close()
         if self._handle.postmaster() is None:
             return True
@@ -164,7 +166,7 @@ class Lifecycle:
         if mode != "fast":
             return await self._handle.wait_for_exit(process, timeout)
         begun = asyncio.get_running_loop().time()
-        while not await self._handle.wait_for_exit(process, min(_LAST_LOOK, timeout)):
+        while not await self._handle.wait_for_exit(process, min(_EXIT_POLL, timeout)):
             waited = asyncio.get_running_loop().time() - begun
             if waited >= timeout:
                 return False
@@ -172,20 +174,20 @@ class Lifecycle:
                 for pid in set(late).intersection(self._handle.children(processes.is_walsender)):
                     with suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGTERM)
-            if self._end_rejected(process) and final:
+            if self._terminate_rejecting_children(process) and final:
                 return True
         return True
 
-    async def ended(self, timeout: float) -> bool:
+    async def wait_until_exited(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for a stopping server to exit, and return whether it did."""
         process, end = self._handle.process, asyncio.get_running_loop().time() + timeout
-        while process is not None and not await self._handle.wait_for_exit(process, _LAST_LOOK):
+        while process is not None and not await self._handle.wait_for_exit(process, _EXIT_POLL):
             if asyncio.get_running_loop().time() >= end:
                 return False
-            self._end_rejected(process)
+            self._terminate_rejecting_children(process)
         return True
 
-    def _end_rejected(self, postmaster: processes.Process) -> bool:
+    def _terminate_rejecting_children(self, postmaster: processes.Process) -> bool:
         """Terminate the children that exist only to reject a connection during shutdown.
 
         Do so, and return True, only when no other child except the archiver remains. The checkpointer and the WAL
@@ -218,13 +220,13 @@ class Lifecycle:
         await self._datadir.assert_stopped("start the server")
         await self._check_version(timeout)
         await self._handle.sessions.close()
-        self._handle.leads = primary
+        self._handle.is_primary = primary
         self._handle.timeline = None
         control = await self._datadir.control_data()
         assert control is not None
         await files.in_thread(DISK, self._forget_foreign_histories, control, tuple(line))
         await self._datadir.prune_tombstones()
-        floors = await self._floors(None if primary else control)
+        floors = await self._minimum_limits(None if primary else control)
         if primary and control.state != "shut down":  # Prepared transactions may exist only in the WAL.
             floors[_PREPARED] = control.critical[_PREPARED]
         await files.in_thread(timeout, self._write_files, floors)
@@ -245,12 +247,12 @@ class Lifecycle:
             )
             self._version_checked = True
 
-    async def _floors(self, control: ControlData | None) -> dict[str, int]:
+    async def _minimum_limits(self, control: ControlData | None) -> dict[str, int]:
         """Return the minimum values of the limits that the next start needs.
 
         They must cover what the data directory contains and, on a standby, the primary's values in `control`.
         """
-        held, shared = await self._datadir.holds(), control.critical if control is not None else {}
+        held, shared = await self._datadir.required_limits(), control.critical if control is not None else {}
         return {name: max(held.get(name, 0), shared.get(name, 0)) for name in {*held, *shared}}
 
     def _forget_foreign_histories(self, control: ControlData, line: tuple[Switch, ...]) -> None:
@@ -277,7 +279,7 @@ class Lifecycle:
             if self._handle.postmaster() is None:
                 msg = "PostgreSQL exited during startup; see its log"
                 raise Unavailable(msg)
-            if await files.in_thread(DISK, self._says_ready):
+            if await files.in_thread(DISK, self._pid_file_is_ready):
                 with suppress(Unavailable):
                     await self._handle.sessions.fetch("startup check", "SELECT 1", timeout=left)
                     return
@@ -285,7 +287,7 @@ class Lifecycle:
         msg = f"PostgreSQL is still starting after {timeout:g} s"
         raise Unavailable(msg)
 
-    def _says_ready(self) -> bool:
+    def _pid_file_is_ready(self) -> bool:
         """Read the ready state from postmaster.pid, as pg_ctl does. Polling by connecting would flood the log."""
         try:
             lines = (self._handle.paths.pgdata / "postmaster.pid").read_text().splitlines()
@@ -293,13 +295,13 @@ class Lifecycle:
             return False
         return len(lines) >= 8 and lines[7].strip() == "ready"
 
-    async def _follow(self, upstream: Upstream | None) -> None:
+    async def _write_upstream(self, upstream: Upstream | None) -> None:
         if upstream is None:
-            await self._handle.change_stream(lambda s: StreamSettings(self._first_names(s)), key=False)
+            await self._handle.change_stream(lambda s: StreamSettings(self._initial_standby_names(s)), key=False)
             return
         await self._handle.change_stream(
             lambda s: StreamSettings(
-                self._first_names(s),
+                self._initial_standby_names(s),
                 receiver_conninfo(upstream),
                 upstream.slot,
                 restore_command=upstream.restore_command,
@@ -307,7 +309,7 @@ class Lifecycle:
             key=True,
         )
 
-    def _first_names(self, present: StreamSettings) -> str:
+    def _initial_standby_names(self, present: StreamSettings) -> str:
         """Return the initial `synchronous_standby_names`: from the settings, never left by a crash or clone (I5)."""
         return present.standby_names if self._handle.settings is None else self._handle.settings.standby_names
 
@@ -319,25 +321,27 @@ class Lifecycle:
         else:
             files.remove_durably(signal_file)
 
-    def _write_door(self) -> bool:
+    def _write_gate(self) -> bool:
         """Write the connection gate's files, and return whether a running server needs a reload.
 
         The files are not fsynced, because every start rewrites them.
         """
         assert self._handle.settings is not None
-        door, closed = self._handle.settings.door, self._handle.paths.pgdata / CLOSED
-        kept = self.clients_wait()  # the library enforces the gate instead of pg_hba.conf
+        gate, closed = self._handle.settings.gate, self._handle.paths.pgdata / CLOSED
+        library_enforces = self.gate_holds_clients()  # the library enforces the gate instead of pg_hba.conf
         # A restore also checks this file before it replaces any data.
-        shut = door == "closed" or (kept and door != "open")
-        if shut:
-            files.write_durably(closed, door if door in ("refuses", "closed") else "", flush=False)
-        text = render_hba(superuser_access=self._handle.settings.superuser_access, clients=door == "open" or kept)
+        needs_gate_file = gate == "closed" or (library_enforces and gate != "open")
+        if needs_gate_file:
+            files.write_durably(closed, gate if gate in ("refuses", "closed") else "", flush=False)
+        text = render_hba(
+            superuser_access=self._handle.settings.superuser_access, clients=gate == "open" or library_enforces
+        )
         changed = files.write_durably(self._handle.paths.pgdata / "pg_hba.conf", text, flush=False)
-        if not shut:
+        if not needs_gate_file:
             closed.unlink(missing_ok=True)
         return changed
 
-    def clients_wait(self) -> bool:
+    def gate_holds_clients(self) -> bool:
         """Return whether the running server, or else the next one, makes clients wait at a closed connection gate.
 
         A running server may predate the current settings, so its loaded libraries are checked instead.
@@ -345,9 +349,9 @@ class Lifecycle:
         pid = self._handle.postmaster()
         if pid is None:
             return self._handle.settings is not None and DOOR in self._handle.settings.preload
-        if self._doorkeeper is None or self._doorkeeper[0] != self._handle.process:
-            self._doorkeeper = (self._handle.process, processes.has_loaded(pid, DOOR))
-        return self._doorkeeper[1]
+        if self._gate_library_loaded is None or self._gate_library_loaded[0] != self._handle.process:
+            self._gate_library_loaded = (self._handle.process, processes.has_loaded(pid, DOOR))
+        return self._gate_library_loaded[1]
 
     def _write_files(self, floors: Mapping[str, int]) -> bool:
         assert self._handle.settings is not None
@@ -362,7 +366,7 @@ class Lifecycle:
             floors=floors,
         )
         changed = [
-            self._write_door(),
+            self._write_gate(),
             files.write_durably(
                 pgdata / "pg_ident.conf", render_ident(self._handle.identity.cluster, self._handle.settings.system_user)
             ),

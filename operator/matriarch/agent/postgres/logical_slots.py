@@ -43,21 +43,21 @@ class LogicalSlots:
         self._handle = handle
         self._datadir = datadir
 
-    async def logical_slots(self, *, timeout: float = 2.0) -> list[LogicalSlot]:
+    async def failover_slots(self, *, timeout: float = 2.0) -> list[LogicalSlot]:
         """Return the failover slots on a primary, or their copies on a standby."""
         rows = await self._handle.sessions.fetch("logical slots", _LOGICAL, timeout=timeout)
         return [
             LogicalSlot(
                 name=r["name"],
                 pid=r["pid"],
-                copy=r["synced"],
-                whole=not r["temporary"] and r["lost"] is None,
+                synced=r["synced"],
+                usable=not r["temporary"] and r["lost"] is None,
                 confirmed_lsn=r["confirmed"] or 0,
             )
             for r in rows
         ]
 
-    async def every_logical_slot(self, *, timeout: float = 2.0) -> list[str]:
+    async def all_slot_names(self, *, timeout: float = 2.0) -> list[str]:
         """Return the names of all logical slots, including those that would not survive a failover."""
         query = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' ORDER BY 1"
         return [
@@ -87,7 +87,7 @@ class LogicalSlots:
                 raise Unavailable(msg)
             await asyncio.sleep(0.02)
 
-    async def end_consumers(self, *, timeout: float = 5.0) -> int:
+    async def terminate_consumers(self, *, timeout: float = 5.0) -> int:
         """Terminate the processes that are reading from logical slots, wait for them to exit, and return their number.
 
         The consumers are expected to reconnect.
@@ -136,7 +136,7 @@ class LogicalSlots:
         They keep the sync worker from copying slots with the same names. A failover slot can be created only on a
         primary, so on a standby any that is not a synchronized copy is a leftover.
         """
-        left = [s.name for s in await self.logical_slots(timeout=timeout) if not s.copy and s.pid is None]
+        left = [s.name for s in await self.failover_slots(timeout=timeout) if not s.synced and s.pid is None]
         dropped = []
         for name in left:
             async with self._handle.sessions.new("drop a slot", timeout) as session:

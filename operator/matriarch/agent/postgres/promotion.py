@@ -55,17 +55,17 @@ class Promoter:
             state = await self._handle.sessions.fetchrow("promote", _STATE, timeout=timeout)
             # If standby.signal is gone, an earlier request is already promoting, and its files must not be touched.
             if state["in_recovery"] and self._standby_signal.exists():
-                await self._reserve(claim, timeout)
+                await self._reserve_timeline(claim, timeout)
                 await self._handle.sessions.fetch("promote", "SELECT pg_promote(false)", timeout=timeout)
-                await self._recovery_ends()
-            looks = 0
+                await self._wait_for_end_of_recovery()
+            polls = 0
             while state["in_recovery"]:
-                if looks % _WAKE_EVERY == 1:  # skip the first poll, because the promotion has usually finished by then
+                if polls % _WAKE_EVERY == 1:  # skip the first poll, because the promotion has usually finished by then
                     self._wake_summarizer()
                 state = await self._handle.sessions.fetchrow("promote", _STATE, timeout=timeout)
                 await asyncio.sleep(_POLL if state["in_recovery"] else 0)
-                looks += 1
-        self._handle.leads = True
+                polls += 1
+        self._handle.is_primary = True
         timeline = int(state["file"][:8], 16)
         self._handle.timeline = timeline
         if timeline != claim:
@@ -94,7 +94,7 @@ class Promoter:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
 
-    async def _recovery_ends(self) -> None:
+    async def _wait_for_end_of_recovery(self) -> None:
         """Wait briefly for PostgreSQL to remove standby.signal, which it does just before it becomes a primary.
 
         Polling a file is cheaper than polling by SQL, and the failover needs the CPU. The result is only a hint.
@@ -103,7 +103,7 @@ class Promoter:
         while self._standby_signal.exists() and asyncio.get_running_loop().time() < end:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
-    async def _reserve(self, claim: int, timeout: float) -> None:
+    async def _reserve_timeline(self, claim: int, timeout: float) -> None:
         """Make PostgreSQL choose `claim` as its next timeline. A switchover target keeps streaming meanwhile."""
         end = await self._following.wait_for_end_of_wal()
         if claim <= end.timeline:

@@ -50,7 +50,7 @@ class Quorum:
         self._handle = handle
         self._queries = queries
         # The `synchronous_standby_names` that new sessions were confirmed to show, and for which postmaster.
-        self._shown: tuple[processes.Process | None, str] | None = None
+        self._confirmed_names: tuple[processes.Process | None, str] | None = None
 
     async def set_standby_names(self, value: str, *, slots: Sequence[str] | None = None, timeout: float = 5.0) -> None:
         """Set `synchronous_standby_names`, and wait until a new session shows it, as every later backend then will.
@@ -66,13 +66,13 @@ class Quorum:
             self._handle.settings = replace(self._handle.settings, standby_names=value)
         if self._handle.postmaster() is None:
             return
-        known = self._shown == (self._handle.process, value)
+        known = self._confirmed_names == (self._handle.process, value)
         if changed or not known:
             await self._handle.reload()
         if not known:
-            self._shown = None
-            await self._await_shown(value, timeout)
-            self._shown = (self._handle.process, value)
+            self._confirmed_names = None
+            await self._await_names_in_new_session(value, timeout)
+            self._confirmed_names = (self._handle.process, value)
 
     async def standby_names(self) -> str:
         """Return the `synchronous_standby_names` last written, by this agent or an earlier one."""
@@ -84,7 +84,7 @@ class Quorum:
         To confirm the change, call `set_standby_names()` with the same value.
         """
         await self._handle.change_stream(lambda s: replace(s, standby_names=value))
-        self._shown = None
+        self._confirmed_names = None
         await self._handle.reload()
 
     async def barrier(self, voters: Sequence[str], k: int, *, also: Sequence[str] = (), timeout: float = 10.0) -> None:
@@ -106,17 +106,17 @@ class Quorum:
             raise Refused(msg, reason="InvalidQuorum")
         value = (await self._handle.stream_settings()).standby_names
         async with files.ends_within(timeout, "the new synchronous_standby_names did not take effect in all processes"):
-            await self._await_shown(value, timeout)
+            await self._await_names_in_new_session(value, timeout)
             named = set(voters) | set(also)
             before = {s.pid for s in await self._queries.replication(timeout=timeout) if s.application_name in named}
             lsn = await self.write_record(timeout=timeout)
             await self.confirm_flushed(lsn, voters, k, timeout=timeout)
-            passed = await self._passers(lsn, before, timeout)
+            passed = await self._senders_past(lsn, before, timeout)
             senders = await self._queries.replication(timeout=timeout)
-            await self._end_senders([s for s in senders if s.application_name in named and s.pid not in passed])
+            await self._terminate_senders([s for s in senders if s.application_name in named and s.pid not in passed])
             await self.confirm_flushed(await self.write_record(timeout=timeout), voters, k, timeout=timeout)
 
-    async def _passers(self, lsn: int, senders: set[int], timeout: float) -> set[int]:
+    async def _senders_past(self, lsn: int, senders: set[int], timeout: float) -> set[int]:
         """Return the PIDs among `senders` whose standbys have flushed `lsn`.
 
         Slower standbys get a short grace period, because terminating a healthy stream costs more than the wait.
@@ -148,7 +148,7 @@ class Quorum:
         row = await self._handle.sessions.fetchrow("write a WAL record", _RECORD, timeout=timeout)
         return int(row["lsn"])
 
-    async def pass_segment(self, *, timeout: float = 2.0) -> None:
+    async def switch_segment(self, *, timeout: float = 2.0) -> None:
         """Switch to the next WAL segment.
 
         A standby that has the first part of a record spanning two segments requests the second segment, and is rejected
@@ -172,21 +172,21 @@ class Quorum:
         rows = await self._handle.sessions.fetch("pad the WAL segment", _FILLER, size, timeout=timeout)
         return int(rows[0]["lsn"]) if rows else None
 
-    async def pass_kept_segments(self) -> None:
+    async def switch_past_retained_segments(self) -> None:
         """Switch WAL segments until a checkpoint can remove the current one despite `wal_keep_size`.
 
         The switches are spaced out because commits wait while a segment is zero-filled, about a second for twenty.
         """
-        for _ in range(await self.kept_bytes() // SEGMENT_SIZE):
-            await self.pass_segment()
+        for _ in range(await self.retained_bytes() // SEGMENT_SIZE):
+            await self.switch_segment()
             await asyncio.sleep(_BREATH)
 
-    async def kept_bytes(self) -> int:
+    async def retained_bytes(self) -> int:
         """Return how many bytes the WAL must advance before the current segment can be removed."""
         row = await self._handle.sessions.fetchrow("WAL retention", _KEPT, timeout=2.0)
         return (int(row["megabytes"]) << 20) + 2 * SEGMENT_SIZE
 
-    async def slots_are_near(self) -> bool:
+    async def slots_are_caught_up(self) -> bool:
         """Return whether every replication slot is within two segments of the current WAL position."""
         row = await self._handle.sessions.fetchrow("slots", _FAR, 2 * SEGMENT_SIZE, timeout=2.0)
         return int(row["far"]) == 0
@@ -223,7 +223,7 @@ class Quorum:
         async with self._handle.sessions.new("checkpoint", timeout) as session:
             await session.execute("CHECKPOINT")
 
-    async def _await_shown(self, value: str, timeout: float) -> None:
+    async def _await_names_in_new_session(self, value: str, timeout: float) -> None:
         end = asyncio.get_running_loop().time() + timeout
         while True:
             async with self._handle.sessions.new("check synchronous_standby_names", timeout) as session:
@@ -234,7 +234,7 @@ class Quorum:
                 raise Unavailable(msg)
             await asyncio.sleep(_POLL)
 
-    async def _end_senders(self, senders: Sequence[WalSender]) -> None:
+    async def _terminate_senders(self, senders: Sequence[WalSender]) -> None:
         """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
         found = [p for s in senders if (p := processes.read_process(s.pid)) is not None]
         for sender in senders:

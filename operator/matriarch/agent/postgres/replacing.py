@@ -28,36 +28,36 @@ class RestoredData:
         self._handle = handle
         self._datadir = datadir
 
-    async def filled_by(self) -> str:
+    async def current_restore(self) -> str:
         """Return the UID of the Restore that created the current data, or an empty string if none did."""
         return await files.in_thread(DISK, _mark, self._handle.paths.pgdata)
 
-    async def beside(self) -> tuple[str, ...]:
+    async def staged(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores whose data is complete and waiting next to the data directory."""
-        return await files.in_thread(DISK, self._beside)
+        return await files.in_thread(DISK, self._staged)
 
-    def _beside(self) -> tuple[str, ...]:
-        return tuple(uid for uid, path in self._named(RESTORED) if _mark(path) == uid)
+    def _staged(self) -> tuple[str, ...]:
+        return tuple(uid for uid, path in self._directories(RESTORED) if _mark(path) == uid)
 
-    async def brought(self) -> tuple[str, ...]:
+    async def staged_or_partial(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores that have any data next to the data directory, complete or not."""
-        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._named(RESTORED)))
+        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._directories(RESTORED)))
 
-    async def kept(self) -> tuple[str, ...]:
+    async def replaced(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores whose replaced data is still on the volume."""
-        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._named(BEFORE)))
+        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._directories(BEFORE)))
 
-    async def exchange(self, restore: str) -> None:
+    async def swap_in(self, restore: str) -> None:
         """Swap in the data of the Restore with this UID, and keep the current data as `pgdata.before-UID`.
 
         Raise Refused if the restored data is incomplete or a server is running. Safe to retry after any interruption.
         """
         await self._datadir.assert_stopped("replace the data directory")
         await self._datadir.kill_orphaned_tools()
-        await files.in_thread(DISK, self._exchange, restore)
+        await files.in_thread(DISK, self._swap_in, restore)
         self._handle.stream = None
 
-    def _exchange(self, restore: str) -> None:
+    def _swap_in(self, restore: str) -> None:
         waiting, kept = self._datadir.sibling(RESTORED + restore), self._datadir.sibling(BEFORE + restore)
         if _mark(waiting) != restore:
             raise Refused(f"{waiting} does not contain the complete data of Restore {restore}", reason="NoRestoredData")
@@ -70,20 +70,22 @@ class RestoredData:
         files.remove_durably(self._datadir.sibling("rewinding"))  # the marker referred to the replaced data
         files.rename_durably(waiting, self._handle.paths.pgdata)
 
-    async def forget(self, kept: Collection[str], waiting: Collection[str], *, timeout: float = 600.0) -> None:
-        """Remove the data replaced by the Restores in `kept`, and the unused data of the Restores in `waiting`."""
-        await files.in_thread(timeout, self._forget, kept, waiting)
+    async def remove_leftovers(
+        self, kept: Collection[str], waiting: Collection[str], *, timeout: float = 600.0
+    ) -> None:
+        """Remove the data replaced by the Restores in `replaced`, and the unused data of the Restores in `waiting`."""
+        await files.in_thread(timeout, self._remove_leftovers, kept, waiting)
 
-    def _forget(self, kept: Collection[str], waiting: Collection[str]) -> None:
-        for uid, path in self._named(BEFORE):
+    def _remove_leftovers(self, kept: Collection[str], waiting: Collection[str]) -> None:
+        for uid, path in self._directories(BEFORE):
             if uid in kept:
                 files.remove_tree(path)
-        for uid, path in self._named(RESTORED):
+        for uid, path in self._directories(RESTORED):
             if uid in waiting:
                 (path / MARK).unlink(missing_ok=True)  # first, so that partly removed data never looks complete
                 files.remove_tree(path)
 
-    def _named(self, kind: str) -> list[tuple[str, Path]]:
+    def _directories(self, kind: str) -> list[tuple[str, Path]]:
         begin = f"{self._handle.paths.pgdata.name}.{kind}"
         found = self._handle.paths.volume.glob(f"{begin}*")
         return sorted((path.name.removeprefix(begin), path) for path in found)

@@ -60,31 +60,31 @@ class Sessions:
     def __init__(self, socket_dir: Path, port: int = 5432) -> None:
         self.port = port
         self._socket_dir = socket_dir
-        self._kept: asyncpg.Connection[asyncpg.Record] | None = None
-        self._turn = asyncio.Lock()
+        self._persistent: asyncpg.Connection[asyncpg.Record] | None = None
+        self._lock = asyncio.Lock()
 
     async def open(self, *, database: str = "postgres", **settings: str) -> asyncpg.Connection[asyncpg.Record]:
         """Open a new session. The caller must apply a timeout, translate errors and close it."""
         return await self._connect(database, settings, prepared=0)
 
-    def attempt(self, statement: str) -> BackgroundQuery:
+    def start_query(self, statement: str) -> BackgroundQuery:
         """Start one statement in a single-use session. Raise OSError if the server is not listening."""
-        words = {"user": "postgres", "database": "postgres", **_SETTINGS}
-        return BackgroundQuery(self._socket, words, statement)
+        parameters = {"user": "postgres", "database": "postgres", **_SETTINGS}
+        return BackgroundQuery(self._socket, parameters, statement)
 
     @property
     def _socket(self) -> Path:
         return self._socket_dir / f".s.PGSQL.{self.port}"
 
-    def knock(self) -> bool:
+    def probe_postmaster(self) -> bool:
         """Probe the postmaster by connecting and disconnecting at once, which PostgreSQL does not log.
 
         Return True if a connection is now queued for the postmaster, and False if it is not listening. Never blocks.
         """
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as knocking:
-            knocking.settimeout(0)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+            probe.settimeout(0)
             try:
-                knocking.connect(str(self._socket))
+                probe.connect(str(self._socket))
             except BlockingIOError:
                 return True  # the listen queue is already full
             except OSError:
@@ -126,17 +126,17 @@ class Sessions:
         Any failure closes the session and raises Unavailable.
         """
         try:
-            async with asyncio.timeout(timeout), self._turn:
-                connection = self._kept
+            async with asyncio.timeout(timeout), self._lock:
+                connection = self._persistent
                 if connection is None or connection.is_closed():
-                    connection = self._kept = await self._connect("postgres", {}, prepared=_PREPARED)
+                    connection = self._persistent = await self._connect("postgres", {}, prepared=_PREPARED)
                 try:
                     return await connection.fetch(query, *args)
                 except BaseException:
-                    # close() does not take the lock, so `_kept` may no longer be this connection.
+                    # close() does not take the lock, so `_persistent` may no longer be this connection.
                     connection.terminate()
-                    if self._kept is connection:
-                        self._kept = None
+                    if self._persistent is connection:
+                        self._persistent = None
                     raise
         except _ERRORS as error:
             raise _unavailable(what, error, timeout) from error
@@ -146,7 +146,7 @@ class Sessions:
         return (await self.fetch(what, query, *args, timeout=timeout))[0]
 
     async def close(self) -> None:
-        kept, self._kept = self._kept, None
+        kept, self._persistent = self._persistent, None
         if kept is not None and not kept.is_closed():
             with suppress(*_ERRORS):
                 async with asyncio.timeout(0.2):

@@ -68,18 +68,18 @@ class PhysicalSlots:
         present = {slot.name: slot for slot in await self.member_slots(timeout=timeout)}
         if present.keys() >= wanted.keys() and all(_is_settled(slot, wanted) for slot in present.values()):
             return  # the common case, which avoids the cost of a new session
-        made_anew: set[str] = set()
+        recreated: set[str] = set()
         async with self._handle.sessions.new("slots", timeout) as session:
             for name, slot in present.items():
                 if not slot.active and (name not in wanted or slot.lost or slot.stale):
                     with suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
                         await session.fetch("SELECT pg_drop_replication_slot($1)", name)
-                elif not slot.active and slot.rows and (lsn := wanted[name]) is not None:
+                elif not slot.active and slot.retains_rows and (lsn := wanted[name]) is not None:
                     with suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
-                        made_anew.update(name for _ in await session.fetch(_DROP_BEFORE, name, lsn))
+                        recreated.update(name for _ in await session.fetch(_DROP_BEFORE, name, lsn))
             for name, lsn in wanted.items():
                 known = present.get(name)
-                if known is None or name in made_anew or ((known.lost or known.stale) and not known.active):
+                if known is None or name in recreated or ((known.lost or known.stale) and not known.active):
                     with suppress(asyncpg.DuplicateObjectError):
                         await session.fetch("SELECT pg_create_physical_replication_slot($1, true)", name)
                 elif lsn is not None and not known.active and (known.restart_lsn or lsn) < lsn:
@@ -143,4 +143,4 @@ def _is_settled(slot: Slot, wanted: Mapping[str, int | None]) -> bool:
     if slot.name not in wanted or slot.lost or slot.stale:
         return False
     lsn = wanted[slot.name]
-    return lsn is None or not (slot.rows or (slot.restart_lsn or lsn) < lsn)
+    return lsn is None or not (slot.retains_rows or (slot.restart_lsn or lsn) < lsn)

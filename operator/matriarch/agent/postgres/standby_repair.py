@@ -47,14 +47,14 @@ _SHARED = "SELECT name, setting::int AS value FROM pg_settings WHERE name = ANY(
 class ReplayStatus:
     """The state of WAL replay on a standby.
 
-    - `patience_ms` is how long a query may block replay (`max_standby_streaming_delay`), or None for no limit.
-    - `works` means that the startup process is replaying a record and waiting for nothing but disk I/O.
+    - `max_delay_ms` is how long a query may block replay (`max_standby_streaming_delay`), or None for no limit.
+    - `replaying` means that the startup process is replaying a record and waiting for nothing but disk I/O.
     - `at_end` means that every complete record has been replayed and the startup process is waiting for more WAL.
     """
 
     paused: bool
-    patience_ms: int | None
-    works: bool
+    max_delay_ms: int | None
+    replaying: bool
     at_end: bool
 
 
@@ -73,13 +73,13 @@ class StandbyRepair:
         self._quorum = quorum
         self._slots = slots
 
-    async def replay(self, *, timeout: float = 2.0) -> ReplayStatus:
+    async def replay_status(self, *, timeout: float = 2.0) -> ReplayStatus:
         """Return the state of WAL replay. Valid only on a standby."""
         row = await self._handle.sessions.fetchrow("replay", _REPLAY, timeout=timeout)
-        patience = None if row["patience"] < 0 else row["patience"]
-        return ReplayStatus(row["paused"], patience, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
+        max_delay_ms = None if row["patience"] < 0 else row["patience"]
+        return ReplayStatus(row["paused"], max_delay_ms, row["works"], at_end=row["startup"] in WAITS_FOR_WAL)
 
-    async def lacking(self, *, timeout: float = 2.0) -> tuple[str, ...]:
+    async def settings_below_primary(self, *, timeout: float = 2.0) -> tuple[str, ...]:
         """Return the settings that keep replay paused because they are lower than on the primary.
 
         The result is empty if a user paused replay. The control file has the primary's values as soon as their change
@@ -89,17 +89,17 @@ class StandbyRepair:
         rows = await self._handle.sessions.fetch("shared settings", _SHARED, list(SHARED_DEFAULTS), timeout=timeout)
         return () if control is None else lower_than_primary({r["name"]: r["value"] for r in rows}, control.critical)
 
-    def knock(self) -> bool:
+    def probe_postmaster(self) -> bool:
         """Probe the postmaster with an empty connection. See `Sessions.knock`."""
-        return self._handle.sessions.knock()
+        return self._handle.sessions.probe_postmaster()
 
-    def turns(self) -> tuple[int, int] | None:
+    def context_switches(self) -> tuple[int, int] | None:
         """Return the postmaster's PID and context switch count, or None if the count is unavailable."""
         pid = self._handle.postmaster()
         found = None if pid is None else processes.context_switches(pid)
         return None if pid is None or found is None else (pid, found)
 
-    def carry_on(self) -> None:
+    def resume_postmaster(self) -> None:
         """Send SIGCONT to a postmaster that a signal has stopped. Raise Unavailable if there is no postmaster."""
         os.kill(self._handle.require_running("be resumed"), signal.SIGCONT)
 
@@ -124,11 +124,11 @@ class StandbyRepair:
             await asyncio.sleep(0.02)
         return True
 
-    def receives(self) -> bool:
+    def has_wal_receiver(self) -> bool:
         """Return whether a WAL receiver is running. This works even if the server does not accept connections."""
         return bool(self._handle.children(processes.is_walreceiver))
 
-    def startup(self) -> tuple[str, float]:
+    def startup_process(self) -> tuple[str, float]:
         """Return the title of the startup process and its CPU time in seconds, or `("", 0.0)` if there is none.
 
         This works even if the server does not respond.
@@ -136,7 +136,7 @@ class StandbyRepair:
         found = self._handle.children(processes.is_startup)
         return (processes.title(found[0]), processes.cpu_seconds(found[0])) if found else ("", 0.0)
 
-    async def free_kept_wal(self, *, timeout: float = 60.0) -> None:
+    async def release_retained_wal(self, *, timeout: float = 60.0) -> None:
         """On a standby, release the WAL retained for other members and for summaries, then force a restartpoint.
 
         While `summarize_wal` is on, PostgreSQL removes no WAL that has not been summarized (see its manual on that
@@ -191,7 +191,7 @@ class StandbyRepair:
         row = await self._handle.sessions.fetchrow("WAL summarizer", _FAILED, timeout=timeout)
         return bool(row["failed"] or (or_off and row["off"]))
 
-    async def summarizer_gone(self, *, timeout: float = 12.0) -> None:
+    async def wait_for_summarizer_exit(self, *, timeout: float = 12.0) -> None:
         """Wait for the WAL summarizer to exit after `configure()` has disabled it.
 
         It may sleep for ten seconds first. Raise Unavailable if it is still running after `timeout` seconds.
@@ -203,6 +203,6 @@ class StandbyRepair:
                 raise Unavailable(msg)
             await asyncio.sleep(0.05)
 
-    async def oldest_wal(self) -> int:
+    async def oldest_wal_lsn(self) -> int:
         """Return the LSN at which the oldest segment in pg_wal begins. Earlier WAL has been removed."""
         return await files.in_thread(DISK, wal_files.oldest_lsn, self._handle.pg_wal)

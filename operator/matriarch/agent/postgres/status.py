@@ -101,7 +101,7 @@ class StatusQueries:
             return None
         try:
             async with asyncio.timeout(timeout):
-                static = await self._facts_of_this_start(timeout)
+                static = await self._static_facts(timeout)
                 row = await self._handle.sessions.fetchrow("status", _STATUS, timeout=timeout)
                 return await self._status_of(row, static)
         except (Unavailable, TimeoutError):
@@ -126,17 +126,17 @@ class StatusQueries:
             for row in rows
         ]
 
-    async def lowered(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
+    async def sync_commit_overrides(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
         """Return the roles, databases and subscriptions whose `synchronous_commit` does not wait for replicas."""
         rows = await self._handle.sessions.fetch("synchronous_commit overrides", _LOWERED, timeout=timeout)
         return [SyncCommitOverride(r["role"], r["database"], r["value"], r["subscription"]) for r in rows]
 
-    async def ageing(self, *, timeout: float = 1.0) -> list[XidAge]:
+    async def xid_ages(self, *, timeout: float = 1.0) -> list[XidAge]:
         """Return the transaction ID or multixact age of every database, oldest first."""
         rows = await self._handle.sessions.fetch("transaction ID age", _AGEING, timeout=timeout)
         return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
 
-    async def unsummarized(self, *, timeout: float = 5.0) -> int | None:
+    async def summarizer_lag(self, *, timeout: float = 5.0) -> int | None:
         """Return the bytes of WAL that the summarizer has not read yet, or None if it is off."""
         async with self._handle.sessions.new("WAL summaries", timeout) as session:
             behind = await session.fetchval(_UNSUMMARIZED)
@@ -147,9 +147,9 @@ class StatusQueries:
 
         Raise OSError if the server is not listening.
         """
-        return self._handle.sessions.attempt(_CANARY)
+        return self._handle.sessions.start_query(_CANARY)
 
-    async def _facts_of_this_start(self, timeout: float) -> asyncpg.Record:
+    async def _static_facts(self, timeout: float) -> asyncpg.Record:
         process = self._handle.process
         if self._static is None or self._static[0] != process:
             self._static = (process, await self._handle.sessions.fetchrow("status", _STATIC, timeout=timeout))

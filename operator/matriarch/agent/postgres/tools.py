@@ -30,7 +30,7 @@ class ToolResult:
     err: str
 
     @property
-    def complaint(self) -> str:
+    def error_line(self) -> str:
         """The last error line of stderr, or failing that its last line or the exit status."""
         lines = [line.strip() for line in self.err.splitlines() if line.strip()]
         wrong = [line for line in lines if "error" in line or "fatal" in line.lower()]

@@ -35,7 +35,7 @@ class WalDump:
         self._datadir = datadir
         self._following = following
 
-    def sleeps_over(self) -> tuple[int, str] | None:
+    def awaited_segment(self) -> tuple[int, str] | None:
         """Return the PID of the startup process and the WAL segment that it is waiting for.
 
         Return None if the process is busy or does not exist. It sleeps between retries once it has replayed all local
@@ -47,7 +47,7 @@ class WalDump:
                 return pid, wanted
         return None
 
-    async def unasked_end(self, wanted: str, *, timeout: float = 30.0) -> WalPosition | None:
+    async def find_end_of_wal(self, wanted: str, *, timeout: float = 30.0) -> WalPosition | None:
         """Return the end of the local WAL on its canonical timeline, without connecting to the server.
 
         `wanted` is the segment that the startup process is waiting for. Call this after `cut_stream()`. Return None

@@ -37,28 +37,28 @@ class Canary:
         self._out_of_ids = False
         self._primary_since = self._begun
         self._restarted = self._begun - REPEAT_HANG_WINDOW - 1
-        self._knocks = ConnectionProbe(instance)
+        self._connection_probe = ConnectionProbe(instance)
 
     async def watch(self) -> None:
         try:
             while True:
                 # A result is normally read when the next attempt starts. If it is late or has failed, poll on every
                 # tick.
-                before, turns = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
-                await next_tick(turns)
+                before, ticks = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
+                await next_tick(ticks)
                 now = boottime()
-                if now - before - int(turns * TICK_INTERVAL * SECOND) > STARVED:
+                if now - before - int(ticks * TICK_INTERVAL * SECOND) > STARVED:
                     self._starved = now
-                self._instance.standby.frozen_since = self._knocks.look(now)
+                self._instance.standby.frozen_since = self._connection_probe.poll(now)
                 if not self._is_watched(now):
-                    self._forget(now)
+                    self._reset(now)
                     continue
                 self._collect(now)
                 if now - self._begun >= EVERY - ON_TIME and len(self._attempts) < MOST_WAITING:
                     self._begin(now)
                 await self._act(now)
         finally:
-            self._forget(boottime())
+            self._reset(boottime())
 
     def _begin(self, now: int) -> None:
         self._begun = now
@@ -99,7 +99,7 @@ class Canary:
                     f"no canary commit has completed for {(now - self._succeeded) / SECOND:.1f} s"
                 )
             case "hung" if demotion.enough_voters(instance):
-                self._forget(now)
+                self._reset(now)
                 if (
                     instance.lease is not None
                     and instance.lease.mode == "async"
@@ -128,7 +128,7 @@ class Canary:
         except MatriarchError:
             await demotion.stop_heartbeats(self._instance)
 
-    def _forget(self, now: int) -> None:
+    def _reset(self, now: int) -> None:
         """Discard the pending attempts and reset the counters, which no longer apply to the current server state."""
         for attempt in self._attempts:
             attempt.close()

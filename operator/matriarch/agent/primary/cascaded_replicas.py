@@ -28,7 +28,7 @@ RESPONSE_TTL = 5 * SECOND
 class _Heard:
     """The last response of a replica that follows this primary."""
 
-    told: relay.Cascading
+    status: relay.Cascading
     at: int
     address: str
     caught_up: bool  # has caught up once in this epoch, like PostgreSQL's "streaming" state
@@ -40,19 +40,19 @@ class CascadedReplicas:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._heard: dict[str, _Heard] = {}
-        self._through: frozenset[str] = frozenset()
-        self._asked_at = 0
-        self._asking: asyncio.Task[None] | None = None
+        self._upstreams: frozenset[str] = frozenset()
+        self._requested_at = 0
+        self._request_task: asyncio.Task[None] | None = None
         instance.primary.relayed_lsns = {}
 
-    def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
+    def readable(self, senders: Iterable[WalSender]) -> frozenset[str]:
         """Return the cascading replicas that can serve reads now. `senders` are this primary's WAL senders."""
         instance, now = self._instance, boottime()
         config = instance.config
         if config is None or not config.cascading:
             instance.primary.relayed_lsns = {}
             return frozenset()
-        self._through = frozenset(
+        self._upstreams = frozenset(
             {instance.env.instance}
             | {
                 m.instance
@@ -66,43 +66,45 @@ class CascadedReplicas:
             if name in config.cascading
             and now - heard.at < RESPONSE_TTL
             and heard.address == instance.addresses.get(name)
-            and self._follows(heard.told)
+            and self._follows(heard.status)
         }
-        instance.primary.relayed_lsns = {name: heard.told.lsn for name, heard in self._heard.items()}
-        if now - self._asked_at >= ASK_EVERY and (self._asking is None or self._asking.done()):
-            self._asked_at = now
+        instance.primary.relayed_lsns = {name: heard.status.lsn for name, heard in self._heard.items()}
+        if now - self._requested_at >= ASK_EVERY and (self._request_task is None or self._request_task.done()):
+            self._requested_at = now
             # Poll in the background, because a replica may be down.
-            self._asking = asyncio.create_task(self._ask(sorted(config.cascading)))
-        return frozenset(name for name, heard in self._heard.items() if heard.caught_up and heard.told.lets_in)
+            self._request_task = asyncio.create_task(self._poll(sorted(config.cascading)))
+        return frozenset(
+            name for name, heard in self._heard.items() if heard.caught_up and heard.status.accepts_clients
+        )
 
-    def _follows(self, told: relay.Cascading) -> bool:
+    def _follows(self, replica: relay.Cascading) -> bool:
         lease, status = self._instance.lease, self._instance.postgres.status
         if lease is None or status is None:
             return False
-        return relay.follows(told, epoch=lease.epoch, timeline=status.timeline, through=self._through)
+        return relay.follows(replica, epoch=lease.epoch, timeline=status.timeline, through=self._upstreams)
 
-    async def _ask(self, names: list[str]) -> None:
-        await asyncio.gather(*(self._ask_one(name) for name in names))
+    async def _poll(self, names: list[str]) -> None:
+        await asyncio.gather(*(self._poll_one(name) for name in names))
 
-    async def _ask_one(self, name: str) -> None:
+    async def _poll_one(self, name: str) -> None:
         instance, at = self._instance, boottime()
         address, flushed = (
             instance.addresses.get(name),
             instance.postgres.status.flushed_lsn if instance.postgres.status else 0,
         )
         try:
-            said = await instance.peers.get(name, "/v1/status")
-            told = relay.Cascading(
-                epoch=int(said["epoch"]),
-                timeline=int(said["timeline"]),
-                upstream=str(said.get("upstream") or ""),
-                lsn=parse_lsn(said["lsn"]),
-                lets_in=bool(said.get("lets_in")),
+            response = await instance.peers.get(name, "/v1/status")
+            status = relay.Cascading(
+                epoch=int(response["epoch"]),
+                timeline=int(response["timeline"]),
+                upstream=str(response.get("upstream") or ""),
+                lsn=parse_lsn(response["lsn"]),
+                accepts_clients=bool(response.get("lets_in")),
             )
         except (Unavailable, Refused, KeyError, ValueError):
             return  # its previous response stays valid for a short time
-        if address is None or not self._follows(told):
+        if address is None or not self._follows(status):
             return  # likewise, because a replica briefly has no upstream while it changes to another
         before = self._heard.get(name)
-        caught_up = told.lsn + SEGMENT_SIZE > flushed or (before is not None and before.caught_up)
-        self._heard[name] = _Heard(told, at, address, caught_up)
+        caught_up = status.lsn + SEGMENT_SIZE > flushed or (before is not None and before.caught_up)
+        self._heard[name] = _Heard(status, at, address, caught_up)

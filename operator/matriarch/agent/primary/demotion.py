@@ -27,7 +27,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import standby_names
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 log = logging.getLogger(__name__)
 
@@ -55,9 +55,9 @@ A rolling update starts a switchover when the last replica is back, which is als
 
 async def kill_postgres(instance: Instance) -> bool:
     """SIGKILL all PostgreSQL processes and wait for them to exit. Return False if some are blocked on the disk."""
-    with instance.wanted_stop():
+    with instance.intentional_stop():
         try:
-            gone = await instance.supervisor.end_others(5.0)
+            gone = await instance.supervisor.kill_others(5.0)
         except Unavailable:
             gone = False
         if gone:
@@ -75,18 +75,18 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
     """
     if instance.postgres.stopping or instance.server_role == "stopped":
         return
-    with instance.wanted_stop():
+    with instance.intentional_stop():
         log.warning(
             "PostgreSQL exited with status %s; %d voters respond, and the API server %s",
             status,
-            instance.answering(SECOND),
-            "is unavailable" if instance.api_away else "was available",
+            instance.responsive_voters(SECOND),
+            "is unavailable" if instance.api_unavailable else "was available",
         )
         instance.postgres.crashes = [
             *instance.postgres.crashes[-9:],
             (boottime(), instance.postgres.started_as_primary),
         ]
-        led = (
+        was_primary = (
             instance.server_role in ("primary", "starting")
             and instance.postgres.started_as_primary
             and instance.is_holder
@@ -96,22 +96,22 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
         # itself as soon as k voters follow it (`decide/ha/role.py`). In mode `async` an election may lose commits that
         # a local restart keeps.
         mode = instance.lease.mode if instance.lease is not None else "alone"
-        if led and mode == "quorum" and enough_voters(instance):
+        if was_primary and mode == "quorum" and enough_voters(instance):
             await fence(instance, f"PostgreSQL exited with status {status}")
             return
         instance.gate.state, instance.gate.reason = "closed", "PostgreSQL is restarting"
         if not await kill_postgres(instance):
             raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-        if led:
+        if was_primary:
             await instance.disarm()
 
 
 def enough_voters(instance: Instance) -> bool:
     """Return whether enough voters answer to elect a successor, and the API server is available to record it."""
     lease = instance.lease
-    if instance.api_away or "api" in instance.report.warnings:
+    if instance.api_unavailable or "api" in instance.report.warnings:
         return False
-    return lease is not None and lease.mode != "alone" and instance.answering(SECOND) >= lease.election_quorum
+    return lease is not None and lease.mode != "alone" and instance.responsive_voters(SECOND) >= lease.election_quorum
 
 
 async def depose(instance: Instance) -> None:
@@ -132,14 +132,14 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
 
     The caller must hold `control` and be inside `wanted_stop`.
     """
-    led = instance.server_role in ("primary", "starting") and instance.postgres.started_as_primary
-    if led:
+    was_primary = instance.server_role in ("primary", "starting") and instance.postgres.started_as_primary
+    if was_primary:
         instance.leases.authority = 0
         instance.gate.state, instance.gate.reason = "closed", why
     if not await instance.server.lifecycle.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
     instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
-    if led:
+    if was_primary:
         await instance.disarm()
 
 
@@ -208,7 +208,7 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
 async def stop_heartbeats(instance: Instance) -> None:
     """Stop the heartbeats. The peer leases expire, the voters elect, and the deadline kills what remains here."""
     instance.fencing.heartbeats_stopped = True
-    await instance.sync_beats()
+    await instance.sync_heartbeat()
 
 
 async def _await_exit(instance: Instance, lease: LeaseState) -> None:
@@ -217,7 +217,7 @@ async def _await_exit(instance: Instance, lease: LeaseState) -> None:
     Those are blocked on the disk, and PostgreSQL must not start while they exist.
     """
     needed = len(lease.voters) <= lease.k
-    if not await instance.server.lifecycle.ended(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
+    if not await instance.server.lifecycle.wait_until_exited(NEEDED_EXIT_WAIT if needed else EXIT_WAIT):
         log.warning("PostgreSQL shut down cleanly, but some processes did not exit; killing them")
     await kill_postgres(instance)
 
@@ -252,16 +252,16 @@ async def check_switchover_target(instance: Instance, to: str) -> Member:
         )
     if me is not None and to == me.instance:
         raise Refused(f"{to} is already the primary", reason="AlreadyPrimary")
-    heir = next((v for v in lease.voters if v.instance == to), None)
-    if heir is None:
+    target = next((v for v in lease.voters if v.instance == to), None)
+    if target is None:
         raise Refused(f"{to} is not a voter yet; wait until it streams", reason="NotAVoter")
     if to in lease.leaving:
         raise Refused(f"{to} is being removed; choose another instance", reason="Leaving")
     if instance.is_frozen(to):
         raise Refused(f"PostgreSQL on {to} does not accept connections; wait until it does", reason="Frozen")
-    status = await instance.look()
+    status = await instance.poll_postgres()
     senders = await instance.server.queries.replication()
-    sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
+    sender = next((s for s in senders if s.application_name == str(target) and s.role == STREAM_ROLE), None)
     if sender is None or sender.state != "streaming":
         raise Refused(f"{to} is not streaming; wait until it is", reason="NotStreaming")
     lag = (status.flushed_lsn if status else sender.sent_lsn) - sender.flush_lsn
@@ -270,10 +270,10 @@ async def check_switchover_target(instance: Instance, to: str) -> Member:
     left = sender.flush_lsn - sender.replay_lsn
     if left > LONG_REPLAY:
         raise Refused(f"{to} has {left >> 20} MiB of WAL to replay; wait until it has caught up", reason="Replays")
-    return heir
+    return target
 
 
-async def await_replay(instance: Instance, heir: Member) -> None:
+async def await_replay(instance: Instance, target: Member) -> None:
     """Wait until the switchover target replays without delay. Raises Refused after `REPLAY_WAIT`.
 
     Lag is measured in time and not in bytes, because a reader's lock can block the replay of a single record.
@@ -282,9 +282,9 @@ async def await_replay(instance: Instance, heir: Member) -> None:
     end, since, upto = clock() + REPLAY_WAIT, 0.0, 0  # `upto` is the LSN sent to the target as of `since`
     while True:
         senders = await instance.server.queries.replication()
-        sender = next((s for s in senders if s.application_name == str(heir) and s.role == STREAM_ROLE), None)
+        sender = next((s for s in senders if s.application_name == str(target) and s.role == STREAM_ROLE), None)
         if sender is None:
-            raise Refused(f"{heir.instance} is not streaming; wait until it is", reason="NotStreaming")
+            raise Refused(f"{target.instance} is not streaming; wait until it is", reason="NotStreaming")
         now = clock()
         if not upto or now - since >= REPLAYED_WITHIN:
             since, upto = now, sender.sent_lsn
@@ -292,15 +292,17 @@ async def await_replay(instance: Instance, heir: Member) -> None:
             return
         if now >= end:
             raise Refused(
-                f"WAL replay on {heir.instance} is lagging, because a query blocks it or there is a backlog; "
+                f"WAL replay on {target.instance} is lagging, because a query blocks it or there is a backlog; "
                 "wait until it has caught up, or choose another instance",
                 reason="Replays",
             )
         await asyncio.sleep(0.02)
 
 
-async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool = False, pod_ends: bool = False) -> None:
-    """Run a checkpoint, shut down cleanly, and name `heir` in the Lease as the switchover target.
+async def switchover(
+    instance: Instance, target: Member, *, writes_stopped: bool = False, pod_ends: bool = False
+) -> None:
+    """Run a checkpoint, shut down cleanly, and name `target` in the Lease as the switchover target.
 
     The target then takes the Lease. If it does not, this instance reclaims it. `writes_stopped` means that writes
     already fail, so there is no point in waiting for a good time. `pod_ends` means that the Pod terminates soon however
@@ -310,37 +312,39 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
     """
     lease = instance.lease
     assert lease is not None
-    instance.primary.switchover = {"to": heir.instance, "state": "running", "message": ""}
+    instance.primary.switchover = {"to": target.instance, "state": "running", "message": ""}
     stopping = contextlib.ExitStack()
     try:
         if not pod_ends:  # a terminating primary stops in any case
-            await await_replay(instance, heir)
+            await await_replay(instance, target)
         # Do most of the shutdown checkpoint's work while clients are still being served.
         with contextlib.suppress(*((Unavailable,) if pod_ends else ())):
             await instance.server.quorum.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
         if not writes_stopped:
-            await instance.routing.rest(timeout=ROUTES_WAIT)
-        await disable_for_shutdown(instance, NOBODY if lease.mode == "follow" else _names(instance, lease), stopping)
-        await last_segment.prepare(instance, lease, heir)
-        await await_copies(instance, heir)
+            await instance.routing.wait_until_idle(timeout=ROUTES_WAIT)
+        await disable_for_shutdown(
+            instance, UNSATISFIABLE if lease.mode == "follow" else _names(instance, lease), stopping
+        )
+        await last_segment.prepare(instance, lease, target)
+        await await_copies(instance, target)
         if not pod_ends:
-            await await_replay(instance, heir)  # again, because the checkpoint may have taken long
+            await await_replay(instance, target)  # again, because the checkpoint may have taken long
         if not instance.is_holder or instance.server_role == "stopped":
             raise Unavailable(
                 "this instance is no longer the primary"
             )  # paused poolers would wait for the successor to step down
         await poolers.pause(instance)
-        await switchover_routing.route_to_target(instance, heir, pod_ends=pod_ends or instance.terminating)
+        await switchover_routing.route_to_target(instance, target, pod_ends=pod_ends or instance.terminating)
         # Without the API server, neither the target nor this instance could continue.
         await instance.leases.read(wait=1.0)
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
                 raise Unavailable("the Lease changed during the switchover")
-            if await check_switchover_target(instance, heir.instance) != heir:
-                raise Unavailable(f"{heir.instance} has a new incarnation")
-            stopping.enter_context(instance.wanted_stop())
+            if await check_switchover_target(instance, target.instance) != target:
+                raise Unavailable(f"{target.instance} has a new incarnation")
+            stopping.enter_context(instance.intentional_stop())
             times = [boottime()]
-            stopped = await _fast_stop(instance, heir)
+            stopped = await _fast_stop(instance, target)
             times.append(boottime())
             # In mode `async` an unclean shutdown leads to a local restart, so do not fence until the outcome is known.
             written = None if lease.mode == "async" else asyncio.create_task(_write_fence(instance, lease.epoch))
@@ -356,16 +360,18 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
             try:
                 if clean is not None:
                     await instance.leases.change(
-                        lambda s: lease_changes.set_switchover_target(s, heir, clean) if s.epoch == lease.epoch else s,
+                        lambda s: (
+                            lease_changes.set_switchover_target(s, target, clean) if s.epoch == lease.epoch else s
+                        ),
                         wait=1.0,
                     )
                     times.append(boottime())
                     instance.election.quiet_since = times[-1]  # the target's time to take over starts now
-                    told = (
+                    message = (
                         "%d ms to stop PostgreSQL, %d ms to write the fence, %d ms to record %s as the "
                         "switchover target"
                     )
-                    log.info(told, *((b - a) // 1_000_000 for a, b in pairwise(times)), heir.instance)
+                    log.info(message, *((b - a) // 1_000_000 for a, b in pairwise(times)), target.instance)
             finally:
                 try:
                     await _report_fenced(instance)  # only after naming the target, or an election would interfere
@@ -381,24 +387,24 @@ async def switchover(instance: Instance, heir: Member, *, writes_stopped: bool =
         raise
     finally:
         stopping.close()
-        instance.nudge()
+        instance.wake_loop()
         if instance.server_role == "primary":  # nothing was stopped
             await poolers.resume(instance)
 
 
 def _names(instance: Instance, lease: LeaseState) -> str:
     assert instance.config is not None
-    return standby_names(lease, instance.config.wish)
+    return standby_names(lease, instance.config.desired_quorum)
 
 
-async def _fast_stop(instance: Instance, heir: Member) -> bool:
+async def _fast_stop(instance: Instance, target: Member) -> bool:
     """Do a fast shutdown with a timeout.
 
     Clients are waiting by now, so only the switchover target must receive all WAL. The other replicas catch up from it.
     """
     others: list[int] = []
     with contextlib.suppress(MatriarchError):
-        others = [s.pid for s in await instance.server.queries.replication() if s.application_name != str(heir)]
+        others = [s.pid for s in await instance.server.queries.replication() if s.application_name != str(target)]
     instance.gate.state, instance.gate.reason = "closed", "switchover"
     return await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT, late=others, final=True)
 
@@ -420,7 +426,7 @@ async def target_has_replayed(instance: Instance) -> bool:
     lease = instance.lease
     if lease is None or lease.clean_stop is None:
         return False
-    status = await instance.look()
+    status = await instance.poll_postgres()
     if status is None or not status.in_recovery or status.replayed_lsn <= lease.clean_stop.lsn:
         return False
     position = await instance.position()

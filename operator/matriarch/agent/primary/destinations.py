@@ -35,11 +35,11 @@ class ReadableReplicas:
         self._instance = instance
         # (name, address) of replicas that accepted clients since their stream began.
         self._open: set[tuple[str, str]] = set()
-        self._doubtful: set[tuple[str, str]] = set()
-        self._asking: asyncio.Task[None] | None = None
+        self._unconfirmed: set[tuple[str, str]] = set()
+        self._request_task: asyncio.Task[None] | None = None
         self._next = 0
 
-    def among(self, senders: Iterable[WalSender]) -> frozenset[str]:
+    def readable(self, senders: Iterable[WalSender]) -> frozenset[str]:
         """Return the names of the replicas that can serve reads now."""
         config, addresses = self._instance.config, self._instance.addresses
         assert config is not None
@@ -54,21 +54,23 @@ class ReadableReplicas:
             and m.instance in addresses
         }
         self._open &= streaming
-        doubtful = streaming - self._open
-        due = boottime() >= self._next or not doubtful <= self._doubtful
-        if doubtful and due and (self._asking is None or self._asking.done()):
+        unconfirmed = streaming - self._open
+        due = boottime() >= self._next or not unconfirmed <= self._unconfirmed
+        if unconfirmed and due and (self._request_task is None or self._request_task.done()):
             self._next = boottime() + ASK_EVERY
-            self._doubtful = doubtful
-            self._asking = asyncio.create_task(self._ask(doubtful))  # in the background, as a replica may not respond
+            self._unconfirmed = unconfirmed
+            self._request_task = asyncio.create_task(
+                self._poll(unconfirmed)
+            )  # in the background, as a replica may not respond
         return frozenset(name for name, _ in self._open if not self._instance.is_frozen(name))
 
-    async def _ask(self, doubtful: set[tuple[str, str]]) -> None:
-        for name, address in sorted(doubtful):
+    async def _poll(self, unconfirmed: set[tuple[str, str]]) -> None:
+        for name, address in sorted(unconfirmed):
             try:
-                said = await self._instance.peers.get(name, "/v1/status", timeout=ASK_WITHIN)
+                response = await self._instance.peers.get(name, "/v1/status", timeout=ASK_WITHIN)
             except (Unavailable, Refused):
                 continue
-            if said.get("lets_in", True):  # older agents always accept clients
+            if response.get("lets_in", True):  # older agents always accept clients
                 self._open.add((name, address))
 
 
@@ -87,14 +89,14 @@ class Destinations:
         due: Callable[[str, float], bool],
     ) -> None:
         self.instance, self.routing = instance, routing
-        self._leads, self._due = leads, due
+        self._is_leading, self._due = leads, due
         self._readable = ReadableReplicas(instance)
         self._relayed = CascadedReplicas(instance)
         self._routed: tuple[frozenset[str], frozenset[str]] | None = None
         self._joined: Joined | None = None
         self._addresses: dict[str, str] = {}
 
-    async def keep(self, senders: list[WalSender]) -> None:
+    async def reconcile(self, senders: list[WalSender]) -> None:
         """Update the EndpointSlices and labels. Called once per round."""
         if self.instance.gate.state != "open" or self.instance.primary.switchover.get("state") == "running":
             return  # during a switchover, clients may already be routed to the target
@@ -103,40 +105,40 @@ class Destinations:
             self._addresses = dict(self.instance.addresses)
             self.instance.routing.forget_labels(moved)
         wanted = self._readers(senders)
-        emptied = not self.instance.routing.leads_to("rw", self.instance.env.instance)
+        emptied = not self.instance.routing.routes_to("rw", self.instance.env.instance)
         again = self._due("slices", 30.0)  # another client may have emptied them or restored old versions
         if wanted != self._routed or emptied or moved or again:
             await self._write_slices(*wanted)
         await self._label()
 
     def _readers(self, senders: list[WalSender]) -> tuple[frozenset[str], frozenset[str]]:
-        replicas, now = self._readable.among(senders) | self._relayed.among(senders), boottime()
-        everybody, busy = replicas | {self.instance.env.instance}, self.instance.routing.busy(now)
-        self._joined = read_endpoints(self._joined, everybody, now=now, busy=busy)
+        replicas, now = self._readable.readable(senders) | self._relayed.readable(senders), boottime()
+        all_readers, busy = replicas | {self.instance.env.instance}, self.instance.routing.busy(now)
+        self._joined = read_endpoints(self._joined, all_readers, now=now, busy=busy)
         return replicas, self._joined.members
 
-    async def routed_before(self) -> None:
+    async def wait_for_pending_write(self) -> None:
         routing, self.routing = self.routing, None
         if routing is not None:
             await asyncio.wait([routing])  # has a timeout, and must finish before the newer write that follows
 
-    async def _write_slices(self, replicas: frozenset[str], everybody: frozenset[str]) -> None:
+    async def _write_slices(self, replicas: frozenset[str], all_readers: frozenset[str]) -> None:
         instance = self.instance
         lease = instance.lease
-        if lease is None or not self._leads(lease):
+        if lease is None or not self._is_leading(lease):
             return
-        await self.routed_before()
+        await self.wait_for_pending_write()
         addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}
         await instance.routing.write(
             lease.epoch,
             {
                 "rw": endpoints([instance.env.instance], addresses),
                 "ro": endpoints(replicas, addresses),
-                "r": endpoints(everybody, addresses),
+                "r": endpoints(all_readers, addresses),
             },
         )
-        self._routed = (replicas, everybody)
+        self._routed = (replicas, all_readers)
 
     async def _label(self) -> None:
-        roles = dict.fromkeys(self.instance.others, "replica")
+        roles = dict.fromkeys(self.instance.other_instances, "replica")
         await self.instance.routing.label({self.instance.env.instance: "primary", **roles})

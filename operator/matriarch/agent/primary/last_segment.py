@@ -20,24 +20,24 @@ FILL_WAIT = 3.0
 """Total seconds allowed for filling a segment. On a slower disk, the rest is written once, during the shutdown."""
 
 
-async def prepare(instance: Instance, lease: LeaseState, heir: Member) -> None:
+async def prepare(instance: Instance, lease: LeaseState, target: Member) -> None:
     """Fill or switch the segment, and wait until the relevant replicas have flushed it. Errors are ignored."""
     with contextlib.suppress(MatriarchError):
-        status, senders = await instance.look(), await instance.server.queries.replication()
+        status, senders = await instance.poll_postgres(), await instance.server.queries.replication()
         if status is None or instance.config is None or instance.server_role != "primary":
             return
         if instance.volume.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
             return
         streams = streams_of(senders, status.flushed_lsn)
         if instance.config.archive is not None or instance.config.archive_ready:
-            await _fill(instance, heir, status.flushed_lsn)
+            await _fill(instance, target, status.flushed_lsn)
         elif begins_segment(lease, streams, flushed=status.flushed_lsn, strangers=len(streams) < len(senders)):
-            await instance.server.quorum.pass_segment()
+            await instance.server.quorum.switch_segment()
             record, names = await instance.server.quorum.write_record(), [str(s.member) for s in streams]
             await instance.server.quorum.confirm_flushed(record, names, len(names), timeout=BEGIN_WAIT)
 
 
-async def _fill(instance: Instance, heir: Member, at: int) -> None:
+async def _fill(instance: Instance, target: Member, at: int) -> None:
     """Fill the current segment, or the next one if clients will soon reach it.
 
     The filler is written in small pieces, because commits wait behind each one.
@@ -48,5 +48,5 @@ async def _fill(instance: Instance, heir: Member, at: int) -> None:
         written = await instance.server.quorum.write_filler(size, timeout=late - clock())
         if written is None:
             return
-        await instance.server.quorum.confirm_flushed(written, [str(heir)], 1, timeout=late - clock())
+        await instance.server.quorum.confirm_flushed(written, [str(target)], 1, timeout=late - clock())
         at = written

@@ -57,7 +57,7 @@ class Leadership:
 
     - `record`: the LSN of a record on this timeline, written after the start. The gate opens when k voters have it.
     - `fork`: the LSN at which the current timeline begins, or 0 for the first timeline.
-    - `door_not_before`: the boot time until which a deposed primary might still serve reads.
+    - `gate_not_before`: the boot time until which a deposed primary might still serve reads.
     - `names`: the `synchronous_standby_names` last set.
     - `routing`: an EndpointSlice write that is already in progress.
     """
@@ -66,30 +66,30 @@ class Leadership:
         self,
         instance: Instance,
         record: int,
-        door_not_before: int = 0,
+        gate_not_before: int = 0,
         fork: int = 0,
         names: str | None = None,
         routing: asyncio.Task[None] | None = None,
     ) -> None:
-        self.instance, self.door_not_before = instance, door_not_before
+        self.instance, self.gate_not_before = instance, gate_not_before
         self.bootstrapped = False
         self._begun = boottime()
-        self._passed = 0
+        self._segment_switches = 0
         self._opened = 0  # when the gate opened (boot-time ns)
         self._recording: asyncio.Task[None] | None = None
         self._next: dict[str, int] = {}
         self.epoch = self.instance.lease.epoch if self.instance.lease else 0
         self._passwords: tuple[str | None, str | None] | None = None  # the passwords last set in PostgreSQL
         self._seen: frozenset[tuple[int, str]] | None = None  # (PID, state) of the WAL senders in the last round
-        self.voters = Voters(instance, record, fork, names, leads=self._leads, change=self._change)
-        self.destinations = Destinations(instance, routing, leads=self._leads, due=self._due)
+        self.voters = Voters(instance, record, fork, names, leads=self._is_leading, change=self._change)
+        self.destinations = Destinations(instance, routing, leads=self._is_leading, due=self._due)
         self.instance.primary.confirmed = ()
         self.instance.fencing.guard_override = (
             None  # left from a change in an older epoch, whose write can no longer be applied
         )
         self.instance.gate.state, self.instance.gate.reason = "closed", "PostgreSQL has just become primary"
 
-    def _leads(self, lease: LeaseState) -> bool:
+    def _is_leading(self, lease: LeaseState) -> bool:
         """Return whether this instance still holds the Lease. A higher epoch of its own is a reclaim and counts too."""
         return self.instance.is_holder and lease.epoch >= self.epoch
 
@@ -106,7 +106,7 @@ class Leadership:
         try:
             await instance.leases.change(checked)
         except LeaseChanged as e:
-            instance.nudge()
+            instance.wake_loop()
             raise Unavailable(str(e)) from e
 
     def _due(self, what: str, every: float) -> bool:
@@ -120,38 +120,40 @@ class Leadership:
         """Run one round of duties, and return the seconds until the next. Failures become warnings and are retried."""
         instance = self.instance
         lease, config = instance.lease, instance.config
-        if lease is None or config is None or not self._leads(lease):
+        if lease is None or config is None or not self._is_leading(lease):
             return TICK
         instance.report.state, instance.report.reason = "running", ""
         if lease.mode != "alone" and instance.gate.state == "open" and not instance.fencing.enforced:
             await self._attempt("fence", instance.arm())
         if lease.mode == "quorum" and instance.gate.state != "open":
             # Do this before any step that needs the API server, which may be unavailable.
-            await self._attempt("door", self.door())
+            await self._attempt("door", self.try_open_gate())
         if (left := self._opened + CLIENTS_FIRST - boottime()) > 0:
             return left / SECOND
         if self._due("look", 1.0):
-            await instance.look()
+            await instance.poll_postgres()
         await self._attempt("history", self._record_history())
         if instance.gate.state == "open":
-            await self._attempt("configuration", apply_config(instance, standby_names(lease, config.wish), door="open"))
+            await self._attempt(
+                "configuration", apply_config(instance, standby_names(lease, config.desired_quorum), gate="open")
+            )
         senders = await self._senders()
         if senders is not None:
-            await self._attempt("voters", self.voters.keep(senders))
-            await self._attempt("door", self.door())
-            await self._attempt("routing", self.destinations.keep(senders))
+            await self._attempt("voters", self.voters.reconcile(senders))
+            await self._attempt("door", self.try_open_gate())
+            await self._attempt("routing", self.destinations.reconcile(senders))
             if self.voters.consumers is not None and instance.lease is not None:
-                await self._attempt("consumers", self.voters.consumers.keep(instance.lease, self.voters.streaming))
-            await self._attempt("streams", self._foreign(senders))
+                await self._attempt("consumers", self.voters.consumers.reconcile(instance.lease, self.voters.streaming))
+            await self._attempt("streams", self._terminate_foreign_senders(senders))
         if self._due("slots", 5.0):
             await self._attempt("slots", self._slots())
         if self._due("labels", 30.0):
             instance.routing.forget_labels()
         if self._due("synchronous_commit overrides", SYNC_OVERRIDES_EVERY):
-            await self._attempt("synchronous_commit overrides", self._lowered())
-            await self._attempt("transaction ID age", self._ageing())
+            await self._attempt("synchronous_commit overrides", self._check_sync_commit_overrides())
+            await self._attempt("transaction ID age", self._check_xid_ages())
             if instance.gate.state == "open":
-                await self._attempt("CONNECT privileges", instance.server.bootstrap.admit(timeout=1.0))
+                await self._attempt("CONNECT privileges", instance.server.bootstrap.grant_connect(timeout=1.0))
         if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
             self.bootstrapped = not self._has_other_passwords(config)
         late = lease.opened and instance.gate.state != "open"  # opening the gate takes priority
@@ -213,14 +215,14 @@ class Leadership:
             config.database, config.owner, password, superuser, opened=lease.opened
         )
         if former:
-            said = (
+            message = (
                 f"the database {config.database} in spec.bootstrap was just created and is empty: the "
                 f"existing data was bootstrapped with {former}. If the application's tables are there, delete "
                 "the DatabaseCluster (the volumes are kept) and apply it again with bootstrap.database: "
                 f"{former} and its owner"
             )
-            log.warning("%s", said)
-            instance.primary.bootstrap_warnings = (said,)
+            log.warning("%s", message)
+            instance.primary.bootstrap_warnings = (message,)
         self.bootstrapped, self._passwords = True, (password, superuser)
 
     def _has_other_passwords(self, config: ClusterConfig) -> bool:
@@ -232,7 +234,7 @@ class Leadership:
         mounted = _passwords(config)
         return mounted[0] is not None and mounted != self._passwords
 
-    async def _lowered(self) -> None:
+    async def _check_sync_commit_overrides(self) -> None:
         """In mode `quorum`, report the roles and databases whose commits do not wait for replicas.
 
         These are kept apart from the warnings of failed duties, so they do not make rounds more frequent.
@@ -240,36 +242,36 @@ class Leadership:
         lease = self.instance.lease
         waits = lease is not None and lease.mode == "quorum"
         self.instance.primary.sync_commit_warnings = (
-            sync_commit_overrides.warnings(await self.instance.server.queries.lowered()) if waits else ()
+            sync_commit_overrides.warnings(await self.instance.server.queries.sync_commit_overrides()) if waits else ()
         )
 
-    async def _ageing(self) -> None:
-        self.instance.primary.xid_age_warnings = xid_age.warnings(await self.instance.server.queries.ageing())
+    async def _check_xid_ages(self) -> None:
+        self.instance.primary.xid_age_warnings = xid_age.warnings(await self.instance.server.queries.xid_ages())
 
     # --- replicas ---------------------------------------------------------------------------------------------
 
     async def _slots(self) -> None:
         instance = self.instance
         await instance.server.slots.ensure_slots(
-            {slot_name(i): instance.primary.relayed_lsns.get(i) for i in instance.others}
+            {slot_name(i): instance.primary.relayed_lsns.get(i) for i in instance.other_instances}
         )
 
-    async def _foreign(self, senders: list[WalSender]) -> None:
+    async def _terminate_foreign_senders(self, senders: list[WalSender]) -> None:
         """Terminate WAL senders of foreign clients. Only the cluster's own Pods may count as voters (S7)."""
         if not self._due("foreign", 2.0):
             return
-        places = ReplicaAddresses(self.instance.addresses)
-        if not foreign_senders(senders, places):
+        addresses = ReplicaAddresses(self.instance.addresses)
+        if not foreign_senders(senders, addresses):
             return
-        ended = await self.instance.server.slots.terminate_foreign_walsenders(places)
-        for s in ended:
+        terminated = await self.instance.server.slots.terminate_foreign_walsenders(addresses)
+        for s in terminated:
             log.warning(
                 "terminated a WAL sender that belongs to no cluster member: %s from %s", s.application_name, s.address
             )
 
     # --- the connection gate ------------------------------------------------------------------------------------
 
-    async def door(self) -> None:
+    async def try_open_gate(self) -> None:
         """Open the gate once nothing that a client could read can be lost, and no previous primary serves reads."""
         instance, lease, config = self.instance, self.instance.lease, self.instance.config
         assert lease is not None
@@ -278,8 +280,8 @@ class Leadership:
             names = {str(v): v for v in lease.voters}
             if instance.gate.state != "open" or len(instance.primary.confirmed) < len(names):
                 held = await instance.server.quorum.flushed_by(self.voters.record, list(names), fork=self.voters.fork)
-                self.voters.whole |= {names[h] for h in held if h in names}
-                instance.primary.confirmed = tuple(sorted(self.voters.whole & set(lease.voters)))
+                self.voters.gapless |= {names[h] for h in held if h in names}
+                instance.primary.confirmed = tuple(sorted(self.voters.gapless & set(lease.voters)))
             closed = (
                 len(instance.primary.confirmed) < lease.k
                 and f"{len(instance.primary.confirmed)} of {lease.k} voters confirmed"
@@ -289,21 +291,21 @@ class Leadership:
             closed = alone and "no replica is streaming yet"
         if instance.fencing.clock_jumped:
             closed = "the node's clock jumped, and the Lease has not been read since"
-        if instance.gate.state == "open" or not self._leads(lease):
+        if instance.gate.state == "open" or not self._is_leading(lease):
             return
         if (other := await self._other_timeline(lease)) is not None:
             closed = other
-        left = self.door_not_before - boottime()
+        left = self.gate_not_before - boottime()
         waits = lease.mode == "quorum" and closed and boottime() - self._begun > SECOND
         # Without free space for another segment, PostgreSQL would crash.
         if (
             waits
             and instance.volume.space.state == "ok"
-            and self._passed < MAX_SEGMENT_SWITCHES
+            and self._segment_switches < MAX_SEGMENT_SWITCHES
             and self._due("segment", 3.0)
         ):
-            self._passed += 1
-            await instance.server.quorum.pass_segment()
+            self._segment_switches += 1
+            await instance.server.quorum.switch_segment()
         if closed or left > 0:
             instance.gate.reason = closed or "the previous primary's lease has not expired yet"
             return
@@ -318,7 +320,7 @@ class Leadership:
             # Fencing stops reads that a successor's writes would make stale, and in mode `async` also writes. The
             # deadline applies only from the first client on, so that a long recovery does not race against it.
             await instance.arm()
-        if instance.lease is None or not self._leads(instance.lease):
+        if instance.lease is None or not self._is_leading(instance.lease):
             return
         rule = self.voters.wanted_names(lease)
         if rule is not None and not instance.leases.settled:
@@ -328,7 +330,7 @@ class Leadership:
             # Set the rule before the gate opens. Clients are waiting, so verifying it is left to the next round.
             self.voters.names = None
             await instance.server.quorum.narrow_standby_names(rule)
-        await apply_config(instance, standby_names(lease, config.wish), door="open")
+        await apply_config(instance, standby_names(lease, config.desired_quorum), gate="open")
         instance.gate.state, instance.gate.reason = "open", ""
         self._opened = boottime()
         log.info(
@@ -336,8 +338,8 @@ class Leadership:
             lease.epoch,
             (boottime() - self._begun) // MILLISECOND,
         )
-        await self.destinations.routed_before()
-        await instance.routing.lead_here(lease.epoch)  # the other Services follow in the first round
+        await self.destinations.wait_for_pending_write()
+        await instance.routing.route_writes_here(lease.epoch)  # the other Services follow in the first round
 
     async def _other_timeline(self, lease: LeaseState) -> str | None:
         """Return a message if PostgreSQL runs on a timeline other than the claimed one.
@@ -348,24 +350,24 @@ class Leadership:
         status = self.instance.postgres.status
         if claim is None or status is None or status.timeline == claim:
             return None
-        status = await self.instance.look()
+        status = await self.instance.poll_postgres()
         if status is not None and status.timeline == claim:
             return None
         return f"PostgreSQL is on timeline {status.timeline if status else 'unknown'}, but timeline {claim} was claimed"
 
-    async def hurry(self, *, ended: Member | None = None, seconds: float = 3.0) -> None:
+    async def open_gate_promptly(self, *, departed_primary: Member | None = None, seconds: float = 3.0) -> None:
         """Right after a promotion, try to open the gate every few milliseconds, for a limited time.
 
-        `ended` is the previous primary, if it is known to be unavailable.
+        `departed_primary` is the previous primary, if it is known to be unavailable.
         """
         if self._stays_alone():
             return  # all voters are being removed; the next round drops them and opens the gate
         begun = boottime()
-        until = self.voters.patience(begun, begun + int(seconds * SECOND), ended)
+        until = self.voters.start_absence_timers(begun, begun + int(seconds * SECOND), departed_primary)
         pause = 0.005
         while boottime() < until:
             try:
-                await self.door()
+                await self.try_open_gate()
             except (MatriarchError, OSError) as e:
                 log.info("cannot open the connection gate: %s", e)
             lease = self.instance.lease

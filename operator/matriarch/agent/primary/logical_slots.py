@@ -39,25 +39,25 @@ class LogicalConsumers:
         self._known = False
         self._used: set[Member] = set(self._present)
         self._number = 0
-        self._again_at = 0
+        self._retry_at = 0
 
-    async def keep(self, lease: LeaseState, streaming: Collection[Member]) -> None:
+    async def reconcile(self, lease: LeaseState, streaming: Collection[Member]) -> None:
         """Prefer streaming voters, so that an absent one blocks no consumer. A failure is retried after a delay."""
         wanted = synchronized_voters(lease, streaming, self._present)
-        if (self._known and wanted == self._present) or boottime() < self._again_at:
+        if (self._known and wanted == self._present) or boottime() < self._retry_at:
             return
-        self._again_at = boottime() + AGAIN
+        self._retry_at = boottime() + AGAIN
         await self._set(wanted)
-        self._again_at = 0
+        self._retry_at = 0
 
-    async def before(self, change: VoterChange, streaming: Collection[Member]) -> None:
+    async def before_voter_change(self, change: VoterChange, streaming: Collection[Member]) -> None:
         """Update the list before the standby names, as for every stricter rule. The barrier that follows covers both.
 
         Raises Unavailable if a consumer that ran under an older list remains. The Lease must not be updated then.
         """
         await self._set(synchronized_after(change, streaming, self._present))
         if must_disconnect_consumers(change, self._used, self._number):
-            ended = await self._instance.server.logical.end_consumers()
+            ended = await self._instance.server.logical.terminate_consumers()
             if ended:
                 log.info(
                     "terminated %d logical slot consumers, which may have read WAL that the new voters lack", ended
@@ -74,7 +74,7 @@ class LogicalConsumers:
         self._present, self._known = wanted, True
 
 
-async def await_copies(instance: Instance, heir: Member) -> None:
+async def await_copies(instance: Instance, target: Member) -> None:
     """Before a switchover, give the target a short time to copy the logical slots.
 
     This never fails. A slot whose consumer is disconnected may not be copied for days, and must not block a rolling
@@ -83,15 +83,15 @@ async def await_copies(instance: Instance, heir: Member) -> None:
     end = boottime() + COPIES_WAIT
     while True:
         try:
-            here = [s.name for s in await instance.server.logical.logical_slots() if s.whole]
-            told = await instance.peers.get(heir.instance, "/v1/status", timeout=2.0) if here else {}
+            here = [s.name for s in await instance.server.logical.failover_slots() if s.usable]
+            response = await instance.peers.get(target.instance, "/v1/status", timeout=2.0) if here else {}
         except (Unavailable, Refused, MatriarchError) as e:
-            log.warning("cannot check the logical slots of %s: %s", heir.instance, e)
+            log.warning("cannot check the logical slots of %s: %s", target.instance, e)
             return
-        missing = missing_slots(here, told.get("logical_slots") or [])
+        missing = missing_slots(here, response.get("logical_slots") or [])
         if not missing:
             return
         if boottime() >= end:
-            log.warning("%s has no copy of the logical slots %s", heir.instance, ", ".join(missing))
+            log.warning("%s has no copy of the logical slots %s", target.instance, ", ".join(missing))
             return
         await asyncio.sleep(0.2)

@@ -59,8 +59,8 @@ async def _notify_pooler(
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=ANSWER),
             ) as answer,
         ):
-            said = await answer.json(content_type=None)
-            if answer.status != 200 or said.get("paused") is False:
-                log.warning("pooler %s, %s: %s", address, what, said)
+            response = await answer.json(content_type=None)
+            if answer.status != 200 or response.get("paused") is False:
+                log.warning("pooler %s, %s: %s", address, what, response)
     except (TimeoutError, OSError, ValueError, AttributeError, aiohttp.ClientError) as e:
         log.warning("pooler %s, %s: %s %s", address, what, type(e).__name__, e)

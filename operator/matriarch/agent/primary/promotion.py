@@ -80,8 +80,8 @@ class Holder:
         async with instance.control:
             if not instance.is_holder:
                 return 0.0
-            names = standby_names(lease, config.wish)
-            await apply_before_start(instance, names, door="waits")
+            names = standby_names(lease, config.desired_quorum)
+            await apply_before_start(instance, names, gate="waits")
             instance.server_role, instance.postgres.started_as_primary = "starting", True
             instance.report.state, instance.report.reason = "starting", "recovers"
             try:
@@ -108,7 +108,7 @@ class Holder:
         """
         instance = self._instance
         try:
-            with instance.wanted_stop():
+            with instance.intentional_stop():
                 return await instance.server.promotion.promote(claim)
         except Refused as e:
             if e.reason != "TimelineTaken":
@@ -124,7 +124,9 @@ class Holder:
         """Claim a new timeline number in the Lease for a holder that runs as a standby."""
         instance = self._instance
         async with instance.control:
-            status = await instance.look()  # poll again, as a poll that overlapped a promotion reports the old role
+            status = (
+                await instance.poll_postgres()
+            )  # poll again, as a poll that overlapped a promotion reports the old role
             if status is None or not status.in_recovery or not instance.is_holder:
                 return 0.1
             await self._claim_from(await instance.position())
@@ -144,7 +146,7 @@ class Holder:
         """
         begun = boottime()
         try:
-            await self._instance.routing.lead_here(lease.epoch, timeout=1.0)
+            await self._instance.routing.route_writes_here(lease.epoch, timeout=1.0)
         except MatriarchError as e:
             log.warning("cannot update the write Service: %s", e)
         else:
@@ -161,8 +163,8 @@ class Holder:
             assert config is not None
             if lease is None or lease.promoting is None or not instance.is_holder:
                 return 0.0
-            names = standby_names(lease, config.wish)
-            others = {slot_name(i): None for i in instance.others}
+            names = standby_names(lease, config.desired_quorum)
+            others = {slot_name(i): None for i in instance.other_instances}
             routing = asyncio.create_task(self._route_here(lease))
             if instance.config_read.task is not None:
                 instance.config_read.task.cancel()
@@ -173,12 +175,12 @@ class Holder:
             promoting = ExitStack()
             try:
                 before: list[Awaitable[object]] = [
-                    instance.sync_beats(),
+                    instance.sync_heartbeat(),
                     instance.server.quorum.set_standby_names(
                         names, slots=[slot_name(m.instance) for m in synchronized_voters(lease)]
                     ),
                     instance.server.slots.ensure_slots(others),  # the voters need these to attach
-                    self._close_door(names, promoting),
+                    self._close_gate(names, promoting),
                 ]
                 await asyncio.gather(*before)
                 prepared = boottime()
@@ -206,18 +208,20 @@ class Holder:
         # Write and flush a record. PostgreSQL's own newest record may still be waiting for the WAL writer.
         record = await instance.server.quorum.write_record()
         fork = promotion.switch_lsn
-        self.leadership = Leadership(instance, record, self._door_not_before(lease), fork, names, routing)
-        await self.leadership.hurry(ended=self.won.ended if self.won is not None else None)
+        self.leadership = Leadership(instance, record, self._gate_not_before(lease), fork, names, routing)
+        await self.leadership.open_gate_promptly(
+            departed_primary=self.won.departed_primary if self.won is not None else None
+        )
         return 0.0
 
-    async def _close_door(self, names: str, promoting: ExitStack) -> None:
+    async def _close_gate(self, names: str, promoting: ExitStack) -> None:
         await summarizer.disable_for_promotion(self._instance, promoting)
-        await apply_config(self._instance, names, door="waits")
+        await apply_config(self._instance, names, gate="waits")
         await self._instance.server.following.end_client_sessions()
 
-    def _door_not_before(self, lease: LeaseState) -> int:
+    def _gate_not_before(self, lease: LeaseState) -> int:
         if self.won is not None and self.won.epoch <= lease.epoch:
-            return self.won.door_not_before
+            return self.won.gate_not_before
         # Nothing is known about the previous primary. After a promotion it may still serve for one lease duration.
         return boottime() + LEASE if lease.promoting is not None else 0
 
@@ -233,14 +237,14 @@ class Holder:
             instance.postgres.started_as_primary = (
                 True  # a previous agent may have started it; an exit now counts as a primary's
             )
-            await instance.look()
+            await instance.poll_postgres()
             record = await instance.server.quorum.write_record()
             line = await instance.server.datadir.history()
             fork = line[-1].lsn if line else 0
-            leadership = Leadership(instance, record, self._door_not_before(lease), fork)
+            leadership = Leadership(instance, record, self._gate_not_before(lease), fork)
             await leadership.voters.adopt()
             self.leadership = leadership
-        await instance.sync_beats()
+        await instance.sync_heartbeat()
         return await self.leadership.tick()
 
     async def inherit(self) -> float:
@@ -255,7 +259,11 @@ class Holder:
             return 0.01
         # Clients are waiting, so skip the read. That is safe because the swap names the version.
         base = instance.leases.known or await instance.leases.read(wait=1.0)
-        if (base.state.epoch, base.state.heir, base.state.clean_stop) != (seen.epoch, instance.me, seen.clean_stop):
+        if (base.state.epoch, base.state.switchover_target, base.state.clean_stop) != (
+            seen.epoch,
+            instance.me,
+            seen.clean_stop,
+        ):
             return 0.01  # a different switchover is now in progress, and its last record must be replayed too
         epoch = next_epoch(base.state, instance.election.promised, instance.promise_heard)
         async with instance.control:

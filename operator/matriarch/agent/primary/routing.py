@@ -72,11 +72,11 @@ class Routing:
         self._env = env
         self._slices: dict[str, dict[str, Any]] = {}
         self._labelled: dict[str, str] = {}
-        self._leads_here: bool | None = None  # None until the -rw slice has been seen
+        self._routes_here: bool | None = None  # None until the -rw slice has been seen
         self._left_here = 0
         self._moved = 0  # when an endpoint of the cluster was last seen to change
 
-    def seen(self, slice_: dict[str, Any]) -> None:
+    def observe(self, slice_: dict[str, Any]) -> None:
         """Record a slice from the watch."""
         name = slice_["metadata"]["name"]
         before = self._slices.get(name)
@@ -85,36 +85,36 @@ class Routing:
         self._slices[name] = slice_
         if name == f"{self._env.cluster}-rw":
             here = self._env.pod_ip in _addresses(slice_)
-            first = self._leads_here is None and self._env.pod_ip in _led_before(slice_)  # time unknown, so assume now
-            if not here and (self._leads_here or first):
+            first = self._routes_here is None and self._env.pod_ip in _led_before(slice_)  # time unknown, so assume now
+            if not here and (self._routes_here or first):
                 self._left_here = boottime()
-            self._leads_here = here
+            self._routes_here = here
 
-    def led_here(self, now: int) -> int:
+    def last_routed_here(self, now: int) -> int:
         """Return when the write Service last pointed here (boot-time ns): `now` if it still does, 0 if never seen."""
-        return now if self._leads_here else self._left_here
+        return now if self._routes_here else self._left_here
 
-    def rests(self, now: int) -> bool:
+    def is_idle(self, now: int) -> bool:
         """Return whether kube-proxy is expected to apply the next change immediately."""
         return not self._moved or now >= self._moved + routing.REST
 
     def busy(self, now: int) -> bool:
         """Return whether kube-proxy is certainly batching changes, so that one more costs nothing.
 
-        There is an uncertain period in which neither this nor `rests` is true.
+        There is an uncertain period in which neither this nor `is_idle` is true.
         """
         return bool(self._moved) and now < self._moved + routing.ROUND
 
-    async def rest(self, *, timeout: float) -> None:
+    async def wait_until_idle(self, *, timeout: float) -> None:
         """Wait until kube-proxy is idle, but no longer than `timeout` seconds if changes keep coming."""
         until = boottime() + int(timeout * 1e9)
         while True:
             now = boottime()
-            if self.rests(now) or now >= until:
+            if self.is_idle(now) or now >= until:
                 return
             await asyncio.sleep(0.05)
 
-    def leads_to(self, service: str, instance: str) -> bool:
+    def routes_to(self, service: str, instance: str) -> bool:
         """Return whether the newest known slice of `service` (such as "rw") routes clients to `instance`."""
         slice_ = self._slices.get(f"{self._env.cluster}-{service}")
         return slice_ is not None and any(
@@ -136,7 +136,7 @@ class Routing:
             if isinstance(r, BaseException):
                 raise r
 
-    async def lead_here(self, epoch: int, *, timeout: float = 2.0) -> None:
+    async def route_writes_here(self, epoch: int, *, timeout: float = 2.0) -> None:
         """Point the write Service to this Pod, and leave the other Services unchanged. Raises as `write` does."""
         here = endpoints([self._env.instance], {self._env.instance: self._env.pod_ip})
         await self.write(epoch, {"rw": here}, timeout=timeout)
@@ -151,7 +151,7 @@ class Routing:
             if epoch_of(slice_) == epoch and same_endpoints(slice_, wanted):
                 return
             meta = {k: v for k, v in slice_["metadata"].items() if k != "managedFields"}
-            notes = {**(meta.get("annotations") or {}), EPOCH: str(epoch), **self._before(slice_, wanted)}
+            notes = {**(meta.get("annotations") or {}), EPOCH: str(epoch), **self._previous_addresses(slice_, wanted)}
             changed = {
                 **slice_,
                 "metadata": {**meta, "annotations": notes},
@@ -159,14 +159,14 @@ class Routing:
                 "ports": PORTS,
             }
             try:
-                self.seen(await self._kube.replace(changed, timeout=timeout))
+                self.observe(await self._kube.replace(changed, timeout=timeout))
             except (Conflict, NotFound):
                 self._slices.pop(name, None)
                 continue
             return
         raise Unavailable(f"cannot update EndpointSlice {name}: too many conflicts")
 
-    def _before(self, slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> dict[str, str]:
+    def _previous_addresses(self, slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> dict[str, str]:
         if slice_["metadata"]["name"] != f"{self._env.cluster}-rw":
             return {}
         now = _addresses({"endpoints": wanted})
@@ -177,7 +177,7 @@ class Routing:
         slice_ = await self._kube.get("EndpointSlice", self._env.namespace, name, timeout=timeout)
         if slice_ is None:
             raise Unavailable(f"EndpointSlice {name} does not exist; the controller creates it")
-        self.seen(slice_)
+        self.observe(slice_)
         return slice_
 
     async def announce(self, *, timeout: float = 2.0) -> None:
@@ -197,7 +197,7 @@ class Routing:
                 return
             meta = {k: v for k, v in slice_["metadata"].items() if k != "managedFields"}
             try:
-                self.seen(await self._kube.replace({**slice_, "metadata": meta, "endpoints": own}, timeout=timeout))
+                self.observe(await self._kube.replace({**slice_, "metadata": meta, "endpoints": own}, timeout=timeout))
             except (Conflict, NotFound):
                 self._slices.pop(name, None)
                 continue

@@ -44,14 +44,14 @@ async def step_down(instance: Instance) -> None:
             return
         for voter in await demotion.switchover_candidates(instance, lease):
             try:
-                heir = await demotion.check_switchover_target(instance, voter.instance)
+                target = await demotion.check_switchover_target(instance, voter.instance)
             except MatriarchError:
                 continue
             try:
-                await demotion.switchover(instance, heir, pod_ends=True)
+                await demotion.switchover(instance, target, pod_ends=True)
                 return
             except MatriarchError as e:
-                log.warning("switchover to %s failed: %s", heir.instance, e)
+                log.warning("switchover to %s failed: %s", target.instance, e)
                 if instance.lease is not None and instance.lease.epoch != lease.epoch:
                     return  # another instance is primary now, and the local server is being deposed
                 break  # there is no time to try another target, and the server still has to shut down cleanly
@@ -59,7 +59,7 @@ async def step_down(instance: Instance) -> None:
             _disable_canary(instance)
             await instance.server.lifecycle.stop("fast", timeout=20.0)
             return  # "fenced" would allow an immediate election, losing WAL that only this volume has
-        with instance.wanted_stop():
+        with instance.intentional_stop():
             # No replica can take over now, so stop cleanly for the restart.
             await instance.server.lifecycle.stop("fast", timeout=20.0)
             await demotion.fence(instance, "the Pod is terminating, and no switchover to a replica is possible")
@@ -127,7 +127,9 @@ async def drain_clients(instance: Instance, others: int) -> None:
     routing, ended = instance.routing, boottime()
     while True:
         now = boottime()
-        facts = instance_routing.ShutdownFacts(now=now, ended=ended, led_here=routing.led_here(now), others=others)
+        facts = instance_routing.ShutdownFacts(
+            now=now, ended=ended, last_routed_here=routing.last_routed_here(now), others=others
+        )
         if not instance_routing.should_delay_exit(facts):
             return
         await asyncio.sleep(0.1)

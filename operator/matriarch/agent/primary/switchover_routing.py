@@ -20,8 +20,8 @@ from matriarch.agent.settings import apply_config
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance import routing
-from matriarch.postgres.config.preload import Door
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.config.preload import GateMode
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 log = logging.getLogger(__name__)
 
@@ -29,19 +29,19 @@ EXPECTED = 5 * SECOND
 """How long a target holds clients without being promoted. PostgreSQL itself holds no client for longer either."""
 
 
-async def route_to_target(instance: Instance, heir: Member, *, pod_ends: bool = False) -> None:
+async def route_to_target(instance: Instance, target: Member, *, pod_ends: bool = False) -> None:
     """On the primary, route new connections to the target. A failure only costs clients a few retries or 2 s."""
     lease = instance.lease
-    address = instance.addresses.get(heir.instance)
+    address = instance.addresses.get(target.instance)
     if lease is None or address is None:
         return
     try:
         body = {"epoch": lease.epoch, "ends": pod_ends}
-        said = await instance.peers.post(heir.instance, "/v1/expect", body, timeout=0.5)
-        if said.get("waits") and instance.is_holder:
-            await instance.routing.write(lease.epoch, {"rw": endpoints([heir.instance], {heir.instance: address})})
+        response = await instance.peers.post(target.instance, "/v1/expect", body, timeout=0.5)
+        if response.get("waits") and instance.is_holder:
+            await instance.routing.write(lease.epoch, {"rw": endpoints([target.instance], {target.instance: address})})
     except (MatriarchError, OSError) as e:
-        log.info("cannot route clients to %s ahead of the switchover: %s", heir.instance, e)
+        log.info("cannot route clients to %s ahead of the switchover: %s", target.instance, e)
 
 
 async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) -> dict[str, Any]:
@@ -54,16 +54,16 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     if lease is None or lease.epoch != epoch or instance.is_holder or instance.server_role != "standby":
         raise Refused(f"{instance.env.instance} is not a standby at epoch {epoch}", reason="NotAnHeir")
     instance.standby.terminating_epoch = epoch if ends else 0
-    if not instance.server.lifecycle.clients_wait():
+    if not instance.server.lifecycle.gate_holds_clients():
         return {"waits": False}
     instance.gate.clients_expected_until = boottime() + EXPECTED
-    await apply_config(instance, NOBODY, door="waits")
+    await apply_config(instance, UNSATISFIABLE, gate="waits")
     if instance.settings.applied is None:
         raise Unavailable("the cluster configuration has not been read yet")
     return {"waits": True}
 
 
-def standby_gate_state(instance: Instance) -> Door:
+def standby_gate_state(instance: Instance) -> GateMode:
     """Return the state that a standby's connection gate should have now."""
     now = boottime()
     return routing.gate_state(
@@ -71,7 +71,7 @@ def standby_gate_state(instance: Instance) -> Door:
             now=now,
             follows=instance.standby.has_followed,
             clients_expected_until=instance.gate.clients_expected_until,
-            led_here=instance.routing.led_here(now),
-            api_away=instance.kube.away_at,
+            last_routed_here=instance.routing.last_routed_here(now),
+            api_failed_at=instance.kube.unavailable_at,
         )
     )

@@ -17,31 +17,35 @@ PERMIT = 60 * SECOND
 """The lifetime of a permit. A cloning member renews it in time, and another member may start once it has expired."""
 
 
-async def report_upstream(instance: Instance, asks: str, *, frozen: bool = False, address: str = "") -> dict[str, Any]:
-    """On the primary, report the WAL and the slot that are available for the replica `asks`.
+async def report_upstream(
+    instance: Instance, requester: str, *, frozen: bool = False, address: str = ""
+) -> dict[str, Any]:
+    """On the primary, report the WAL and the slot that are available for the replica `requester`.
 
     `frozen` is the replica's report on its own PostgreSQL (`decide/instance/frozen.py`), and `address` is its Pod IP.
     Raises Unavailable on any other instance.
     """
     lease = instance.lease
-    if lease is None or not instance.feeds:
+    if lease is None or not instance.is_upstream:
         raise Unavailable(f"{instance.env.instance} is not the primary")
-    if address and instance.leases.away:  # without the API server, this is the only way to learn a new Pod's address
-        instance.addresses[asks] = address
+    if (
+        address and instance.leases.api_unavailable
+    ):  # without the API server, this is the only way to learn a new Pod's address
+        instance.addresses[requester] = address
     if frozen:
-        instance.primary.frozen_replicas[asks] = boottime()
+        instance.primary.frozen_replicas[requester] = boottime()
     else:
-        instance.primary.frozen_replicas.pop(asks, None)
-    wanted = slot_name(asks)
+        instance.primary.frozen_replicas.pop(requester, None)
+    wanted = slot_name(requester)
     slot = next((s for s in await instance.server.slots.member_slots() if s.name == wanted), None)
     senders = await instance.server.queries.replication()
     streaming = {Member.parse(s.application_name) for s in senders if s.role == STREAM_ROLE and s.state == "streaming"}
     status = instance.postgres.status
     return {
         "slot": "missing" if slot is None else "lost" if slot.lost else "there",
-        "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal()),
+        "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal_lsn()),
         "flushed_lsn": format_lsn(status.position.lsn if status else 0),
-        "others": sum(v in streaming for v in lease.voters if v.instance != asks),
+        "others": sum(v in streaming for v in lease.voters if v.instance != requester),
         "used_bytes": max(
             0,
             instance.volume.space.total_bytes - instance.volume.space.free_bytes - instance.volume.space.ballast_bytes,
@@ -55,24 +59,24 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
     try:
         env = instance.env
         body = {"instance": env.instance, "address": env.pod_ip, "frozen": instance.standby.frozen_since > 0}
-        told = await instance.peers.post(holder.instance, "/v1/upstream", body, timeout=2.0)
-        slot = told["slot"]
+        response = await instance.peers.post(holder.instance, "/v1/upstream", body, timeout=2.0)
+        slot = response["slot"]
         return PrimaryReport(
             slot if slot in ("there", "lost") else "missing",
-            parse_lsn(told["oldest_lsn"]),
-            parse_lsn(told["flushed_lsn"]),
-            int(told["others"]),
-            int(told["used_bytes"]),
-            bool(told.get("tablespaces")),  # older agents do not report this
+            parse_lsn(response["oldest_lsn"]),
+            parse_lsn(response["flushed_lsn"]),
+            int(response["others"]),
+            int(response["used_bytes"]),
+            bool(response.get("tablespaces")),  # older agents do not report this
         )
     except (Unavailable, Refused, KeyError, ValueError):
         return None
 
 
-def grant_clone_permit(instance: Instance, asks: str) -> None:
+def grant_clone_permit(instance: Instance, requester: str) -> None:
     """On the primary, permit one member at a time to re-clone. Raises Refused while another member has the permit."""
     now = boottime()
-    found = permitted(instance.primary.clone_permits, asks, now, now + PERMIT)
+    found = permitted(instance.primary.clone_permits, requester, now, now + PERMIT)
     if isinstance(found, str):
         raise Refused(f"{found} is being re-cloned; only one re-clone runs at a time", reason="CloneRunning")
     instance.primary.clone_permits = found

@@ -25,7 +25,7 @@ class Cascade:
         self._routed: tuple[object, ...] | None = None
         self._routed_at = 0
 
-    async def keep(self, lease: LeaseState) -> None:
+    async def reconcile(self, lease: LeaseState) -> None:
         """Run the duties if they are due. A failure becomes a warning in the status."""
         if boottime() - self._at > EVERY:
             self._at = boottime()

@@ -75,10 +75,10 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     instance.report.site.pop("message", None)
     if lease is None or config is None or config.replica is None or not instance.config_read.fresh:
         return False
-    wish = config.replica.wish
-    rest_of_archive = archive.unfinished(status, wanted=wish.forced and not wish.enabled)
-    own = read_ca_ids(instance.server.paths.secret) if wish.token else ()
-    here = promotion.PromotionFacts(lease, wish, status.position, status.replayed_lsn, rest_of_archive, own)
+    request = config.replica.promotion_request
+    rest_of_archive = archive.promotion_blocker(status, wanted=request.forced and not request.enabled)
+    own = read_ca_ids(instance.server.paths.secret) if request.token else ()
+    here = promotion.PromotionFacts(lease, request, status.position, status.replayed_lsn, rest_of_archive, own)
     found = promotion.verdict(here)
     if found.kind != "promote":
         if found.kind != "none":
@@ -91,24 +91,24 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
         return False
     heard = await _promised(instance)
     env, before = instance.env, instance.config_read.version
-    told = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
-    if told is not None and instance.config_read.version == before:  # otherwise the watch delivered a newer one
-        config_reader.adopt_config(instance, told)
+    manifest = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
+    if manifest is not None and instance.config_read.version == before:  # otherwise the watch delivered a newer one
+        config_reader.adopt_config(instance, manifest)
     config = instance.config
-    if config is None or config.replica is None or config.replica.wish != wish:
+    if config is None or config.replica is None or config.replica.promotion_request != request:
         return False
     async with instance.control, archive.closed():
         # No WAL arrives from the source after this, so the new timeline begins at the current end of WAL.
         await instance.server.following.cut_stream()
         instance.standby.following = None
-        if archive.wish is not None:
-            await instance.server.following.replayed_all()
+        if archive.settings is not None:
+            await instance.server.following.wait_until_replayed()
         position = await instance.position()
         base = await instance.leases.read(wait=2.0)
-        looked = await instance.look()
-        if base.state.holder != instance.me or looked is None:
+        polled = await instance.poll_postgres()
+        if base.state.holder != instance.me or polled is None:
             return False
-        here = promotion.PromotionFacts(base.state, wish, position, looked.replayed_lsn, authorities=own)
+        here = promotion.PromotionFacts(base.state, request, position, polled.replayed_lsn, ca_ids=own)
         found = promotion.verdict(here)
         if found.kind != "promote":
             return False
@@ -188,9 +188,9 @@ class Demotion:
     async def _carry_out(self) -> None:
         instance, lease = self._instance, self._instance.lease
         assert lease is not None
-        await self._look_at_source(lease)
-        await self._look_for_slots()
-        await self._look_for_lag()
+        await self._check_source(lease)
+        await self._check_logical_slots()
+        await self._check_site_lag()
         log.warning("demoting this cluster, as requested by spec.replica.enabled")
         await instance.server.quorum.checkpoint(
             timeout=CHECKPOINT_WAIT
@@ -202,9 +202,9 @@ class Demotion:
             async with instance.control:
                 if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
                     raise Unavailable("the Lease changed during the demotion")
-                stopping.enter_context(instance.wanted_stop())
+                stopping.enter_context(instance.intentional_stop())
                 instance.leases.authority = 0
-                token = await self._stopped_at()
+                token = await self._stop_and_create_token()
                 if lease.mode == "alone":
                     await self._fence(lease.epoch)
                 base = await instance.leases.read(wait=2.0)
@@ -217,7 +217,7 @@ class Demotion:
             raise Unavailable(f"this cluster could not be demoted: {e}") from e
         finally:
             stopping.close()
-            instance.nudge()
+            instance.wake_loop()
             if instance.server_role == "primary":  # nothing was stopped
                 await poolers.resume(instance)
         log.warning("demoted this cluster at epoch %d; its last write is at %s", epoch, token.position)
@@ -236,7 +236,7 @@ class Demotion:
         instance.fencing.fenced_epoch = epoch
         log_transition(instance, "fence")
 
-    async def _look_at_source(self, lease: LeaseState) -> None:
+    async def _check_source(self, lease: LeaseState) -> None:
         """Raise Unavailable if the source is a different database system, because this cluster would stop for nothing.
 
         An unreachable source does not block the demotion, as it may still be starting.
@@ -252,26 +252,26 @@ class Demotion:
         if not config.replica.host:
             return
         try:
-            says = await instance.server.source.identify(config.replica.upstream(instance.env))
+            source_status = await instance.server.source.identify(config.replica.upstream(instance.env))
         except Unavailable as e:
             log.warning("cannot identify the source, demoting anyway: %s", e)
             return
-        if says.system_identifier != lease.system_identifier:
+        if source_status.system_identifier != lease.system_identifier:
             why = (
                 f"this cluster (database system {lease.system_identifier}) can never follow the source "
-                f"{config.replica.host} (database system {says.system_identifier}): correct replica.source, "
+                f"{config.replica.host} (database system {source_status.system_identifier}): correct replica.source, "
                 "or set replica.enabled: false"
             )
             instance.report.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
 
-    async def _look_for_slots(self) -> None:
+    async def _check_logical_slots(self) -> None:
         """Raise Unavailable while logical slots exist.
 
         No other site has them, and a slot left here would block vacuum on the next primary forever.
         """
         instance = self._instance
-        names = await instance.server.logical.every_logical_slot()
+        names = await instance.server.logical.all_slot_names()
         if names:
             why = (
                 f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
@@ -280,7 +280,7 @@ class Demotion:
             instance.report.site |= {"promotion": "refuse", "message": why}
             raise Unavailable(why)
         passive = instance.config.nonvoting if instance.config is not None else ()
-        for name in instance.others:
+        for name in instance.other_instances:
             if name in passive:
                 continue  # a delayed replica may keep its copies for a long time
             copies: list[str] = []
@@ -295,13 +295,13 @@ class Demotion:
                 instance.report.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
-    async def _look_for_lag(self) -> None:
+    async def _check_site_lag(self) -> None:
         """Raise Unavailable while a streaming site is far behind.
 
         The shutdown would wait for that site in vain, and clients would wait with it.
         """
         instance = self._instance
-        status = await instance.look()
+        status = await instance.poll_postgres()
         for sender in await instance.server.queries.replication():
             if status is None or sender.role == STREAM_ROLE or sender.state not in ("streaming", "catchup"):
                 continue
@@ -315,7 +315,7 @@ class Demotion:
                 instance.report.site |= {"promotion": "wait", "message": why}
                 raise Unavailable(why)
 
-    async def _stopped_at(self) -> Token:
+    async def _stop_and_create_token(self) -> Token:
         """Shut down cleanly and return the promotion token.
 
         Raises Unavailable if the shutdown was not clean. The next start then recovers, and this instance stays primary.
@@ -323,7 +323,7 @@ class Demotion:
         instance, env = self._instance, self._instance.env
         instance.gate.state, instance.gate.reason = "closed", "this cluster is becoming a replica cluster"
         if not await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT):
-            await instance.supervisor.end_others(5.0)
+            await instance.supervisor.kill_others(5.0)
         instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
         control = await instance.server.datadir.control_data()
         lease = instance.lease
@@ -336,10 +336,10 @@ class Demotion:
             lease.claimed,
             f"{env.namespace}/{env.cluster}",
             new_nonce(),
-            *self._heir(),
+            *self._successor(),
         )
 
-    def _heir(self) -> tuple[str, tuple[str, ...]]:
+    def _successor(self) -> tuple[str, tuple[str, ...]]:
         """Return the host that this cluster follows from now on, and the CAs that prove its identity."""
         instance = self._instance
         replica = instance.config.replica if instance.config is not None else None
@@ -415,7 +415,7 @@ async def keep_designated(instance: Instance) -> None:
         lease = instance.lease
         if lease is None or lease.mode != "follow" or lease.holder is None or instance.is_holder:
             continue
-        if instance.unable() or instance.never_leads or not instance.leases.fresh:
+        if instance.vote_blocker() or instance.is_nonvoting or not instance.leases.fresh:
             continue
         if _renewal_age(instance) < designation.REPLACE_AFTER:
             continue
@@ -442,7 +442,7 @@ async def _claim_designation(instance: Instance) -> None:
         return
     epoch = next_epoch(base.state, instance.election.promised, instance.promise_heard)
     await instance.leases.swap(base, following.designated(base.state, me, epoch, new_nonce()), through_renewals=False)
-    instance.nudge()
+    instance.wake_loop()
     log.warning("this instance is the designated primary at epoch %d", epoch)
 
 
@@ -460,7 +460,7 @@ async def _standbys(instance: Instance) -> dict[Member, WalPosition]:
             return None
 
     found = dict(f for f in await asyncio.gather(*(of(n) for n in names if n != instance.env.instance)) if f)
-    status = await instance.look()
+    status = await instance.poll_postgres()
     if status is not None and status.in_recovery and instance.me is not None:
         found[instance.me] = status.position
     return found

@@ -49,15 +49,15 @@ class SourceArchive:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._process: asyncio.subprocess.Process | None = None
-        self._wish: ArchiveSettings | None = None
-        self._told: FollowerReport | None = None
-        self._told_at = 0.0
-        self._asked = 0.0  # when the pending forced promotion was first seen
+        self._running_settings: ArchiveSettings | None = None
+        self._report: FollowerReport | None = None
+        self._reported_at = 0.0
+        self._promotion_requested_at = 0.0  # when the pending forced promotion was first seen
         self._closed = False
         self._read_ahead = True  # a previous agent's reader may have left prefetched WAL
 
     @property
-    def wish(self) -> ArchiveSettings | None:
+    def settings(self) -> ArchiveSettings | None:
         """The archive that the spec names."""
         config = self._instance.config
         return config.replica.archive if config is not None and config.replica is not None else None
@@ -65,7 +65,7 @@ class SourceArchive:
     @property
     def name(self) -> str:
         """The archive's name, for messages."""
-        return f"the archive {self.wish.prefix}" if self.wish is not None else "no archive"
+        return f"the archive {self.settings.prefix}" if self.settings is not None else "no archive"
 
     @property
     def _socket(self) -> str:
@@ -81,60 +81,60 @@ class SourceArchive:
         return f"{CLIENT} --socket {self._socket} --timeout 30 fetch %f %p 2>/dev/null || exit 1"
 
     @property
-    def told(self) -> FollowerReport | None:
+    def last_report(self) -> FollowerReport | None:
         """The reader's latest report, or None if it has not responded recently."""
-        return self._told if time.monotonic() - self._told_at < 3 * ANSWER else None
+        return self._report if time.monotonic() - self._reported_at < 3 * ANSWER else None
 
     @property
     def problem(self) -> str:
         """Why no WAL comes from the archive. Empty if the reader has merely reached its end."""
-        told, config = self.told, self._instance.config
-        if told is None or config is None:
+        report, config = self.last_report, self._instance.config
+        if report is None or config is None:
             return "the reader of the source's archive is not responding yet"
-        if told.gap:
+        if report.gap:
             return (
-                f"{told.store} is missing {told.gap} but has later WAL, so replay cannot continue: the "
+                f"{report.store} is missing {report.gap} but has later WAL, so replay cannot continue: the "
                 "archive's retention was shorter than this cluster's downtime. Create a physical Backup of "
                 f"the source. {reclone_instructions(config.instances)}"
             )
-        return told.error
+        return report.error
 
     def source(self) -> SourceStatus | None:
         """Return the source's status according to its archive, or None if it is not known yet."""
-        told, system = self.told, self._instance.postgres.system_identifier
-        if told is None or not told.timeline or not system:
+        report, system = self.last_report, self._instance.postgres.system_identifier
+        if report is None or not report.timeline or not system:
             return None
-        return SourceStatus(system, told.timeline, tuple(Switch(*s) for s in told.line))
+        return SourceStatus(system, report.timeline, tuple(Switch(*s) for s in report.line))
 
     # --- the reader -------------------------------------------------------------------------------------------
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Start, poll and stop the reader as needed, until cancelled."""
         try:
             while True:
-                await self._look()
+                await self._poll()
                 await sleep_aligned(EVERY)
         finally:
             await self._stop()
 
-    async def _look(self) -> None:
-        wish = self.wish if self._reads() else None
-        if wish != self._wish or (self._process is not None and self._process.returncode is not None):
+    async def _poll(self) -> None:
+        settings = self.settings if self._should_run() else None
+        if settings != self._running_settings or (self._process is not None and self._process.returncode is not None):
             await self._stop()
-            self._wish = wish
-        if wish is None:
-            await self._forget()
+            self._running_settings = settings
+        if settings is None:
+            await self._remove_prefetched_wal()
             return
         if self._process is None:
             if self._closed:
                 return
             self._read_ahead = True
-            self._process = await _start(self._config(wish), "matriarch.archive.main")
+            self._process = await _start(self._config(settings), "matriarch.archive.main")
             return
         with contextlib.suppress(Unavailable):
-            await self._speak("trail closed" if self._closed else "trail open")
+            await self._send_command("trail closed" if self._closed else "trail open")
 
-    async def _forget(self) -> None:
+    async def _remove_prefetched_wal(self) -> None:
         """Delete the prefetched WAL once the cluster no longer follows a source."""
         lease = self._instance.lease
         if not self._read_ahead or lease is None or lease.mode == "follow":
@@ -147,7 +147,7 @@ class SourceArchive:
     def _spool(self) -> Path:
         return self._instance.server.paths.volume / "source-spool"
 
-    def _reads(self) -> bool:
+    def _should_run(self) -> bool:
         """Return whether the reader should run: only on the instance that follows the source, and once it has data."""
         instance, lease = self._instance, self._instance.lease
         if (
@@ -160,55 +160,59 @@ class SourceArchive:
         return instance.is_holder or (lease.holder is None and lease.bootstrap == instance.env.instance)
 
     async def _stop(self) -> None:
-        process, self._process, self._told = self._process, None, None
+        process, self._process, self._report = self._process, None, None
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
 
-    async def _speak(self, line: str) -> FollowerReport:
+    async def _send_command(self, line: str) -> FollowerReport:
         """Send one command to the reader, and record the report that it returns."""
         try:
             async with asyncio.timeout(ANSWER):
                 reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
                 try:
                     writer.write(f"{line}\n".encode())
-                    self._told = decode(FollowerReport, json.loads(await reader.readline()))
+                    self._report = decode(FollowerReport, json.loads(await reader.readline()))
                 finally:
                     writer.close()
         except (OSError, ValueError, TimeoutError) as error:
             raise Unavailable(f"the reader of the source's archive is not responding: {error}") from error
-        self._told_at = time.monotonic()
-        return self._told
+        self._reported_at = time.monotonic()
+        return self._report
 
     # --- promotion --------------------------------------------------------------------------------------------
 
-    def unfinished(self, status: ServerStatus, *, wanted: bool) -> str:
+    def promotion_blocker(self, status: ServerStatus, *, wanted: bool) -> str:
         """Return why a forced promotion must wait for WAL in the archive. Empty if it need not, or none is `wanted`."""
         lease = self._instance.lease
-        if not wanted or self.wish is None or lease is None:
-            self._asked = 0.0
+        if not wanted or self.settings is None or lease is None:
+            self._promotion_requested_at = 0.0
             return ""
         streams = status.receiver is not None and status.receiver.status == "streaming"
         now = time.monotonic()
-        self._asked = self._asked or now
-        told, since = self.told, now - self._asked
-        if told is None:
+        self._promotion_requested_at = self._promotion_requested_at or now
+        report, since = self.last_report, now - self._promotion_requested_at
+        if report is None:
             return archive_follower.promotion_wait_reason(
                 archive_follower.FollowerProgress(streams, since, failing=since)
             )
-        says, ended = self.source(), told.ended
-        found = verdict(status.position, lease, says, says.system_identifier).kind if says is not None else "attach"
+        source_status, ended = self.source(), report.ended
+        found = (
+            verdict(status.position, lease, source_status, source_status.system_identifier).kind
+            if source_status is not None
+            else "attach"
+        )
         if found != "attach":  # PostgreSQL fetches nothing more, so the reader never reaches the end
-            ended = told.looked if found == "wait" else None
+            ended = report.looked if found == "wait" else None
         return archive_follower.promotion_wait_reason(
             archive_follower.FollowerProgress(
                 streams,
                 since,
-                ended=None if ended is None else ended + now - self._told_at,
-                failing=told.failing,
-                refusal=told.error if told.refused else "",
-                left=found == "rewind",
+                ended=None if ended is None else ended + now - self._reported_at,
+                failing=report.failing,
+                refusal=report.error if report.refused else "",
+                diverged=found == "rewind",
             )
         )
 
@@ -219,7 +223,7 @@ class SourceArchive:
         try:
             if self._process is not None:
                 try:
-                    await self._speak("trail closed")
+                    await self._send_command("trail closed")
                 except Unavailable as error:
                     log.warning("%s; stopping it", error)
                     await self._stop()
@@ -231,13 +235,13 @@ class SourceArchive:
 
     async def copy(self, system: str, progress: Callable[[CloneProgress], None]) -> None:
         """Replace the local data with the newest backup that the archived WAL continues from. Raises Unavailable."""
-        wish = self.wish
-        assert wish is not None
+        settings = self.settings
+        assert settings is not None
         await self._stop()
 
         async def make(folder: Path) -> None:
-            child = await _start(self._config(wish), "matriarch.recovery.copy", system, folder=folder)
-            said = ""
+            child = await _start(self._config(settings), "matriarch.recovery.copy", system, folder=folder)
+            last_error = ""
             try:
                 assert child.stderr is not None
                 while True:
@@ -250,9 +254,9 @@ class SourceArchive:
                         progress(CloneProgress("copy", int(done) << 10, int(total) << 10))
                     else:
                         log.info("clone from the archive: %s", line)
-                        said = line.removeprefix("error: ")
+                        last_error = line.removeprefix("error: ")
                 if await child.wait() != 0:
-                    raise Unavailable(f"cannot clone from the source's archive: {said}")
+                    raise Unavailable(f"cannot clone from the source's archive: {last_error}")
             except TimeoutError:
                 raise Unavailable(f"the clone from the source's archive made no progress for {STALL:g} s") from None
             finally:
@@ -261,14 +265,16 @@ class SourceArchive:
                 await child.wait()
 
         try:
-            await self._instance.server.cloning.fill(make)
+            await self._instance.server.cloning.replace_with(make)
         finally:
-            self._asked = 0.0  # the reader was stopped during the clone, which does not count as an outage
+            self._promotion_requested_at = (
+                0.0  # the reader was stopped during the clone, which does not count as an outage
+            )
 
-    def _config(self, wish: ArchiveSettings) -> ArchiveConfig:
+    def _config(self, settings: ArchiveSettings) -> ArchiveConfig:
         paths = self._instance.server.paths
         return replace(
-            config_for(self._instance, wish, self._socket, str(paths.source_store)),
+            config_for(self._instance, settings, self._socket, str(paths.source_store)),
             own_folder=False,
             key_folder=str(paths.source_key),
             spool=str(self._spool),

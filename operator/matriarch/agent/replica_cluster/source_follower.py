@@ -33,7 +33,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import should_receive_wal
 from matriarch.decide.replica_cluster import following, source
 from matriarch.postgres.conninfo import Upstream
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.postgres.timeline import Switch
 
 log = logging.getLogger(__name__)
@@ -57,22 +57,24 @@ class SourceFollower:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self.archive = SourceArchive(instance)
-        self._says: source.SourceStatus | None = None  # the source's latest status, or None while it does not respond
+        self._source_status: source.SourceStatus | None = (
+            None  # the source's latest status, or None while it does not respond
+        )
         self._by_archive = False  # that status came from the archive
-        self._away = ""  # why the source server does not respond
+        self._server_error = ""  # why the source server does not respond
         self._error = ""
-        self._asked_at = 0
+        self._requested_at = 0
         self._attached = 0
-        self._asking: asyncio.Task[None] | None = None
-        self._streamed = boottime()
-        self._made = False  # just cloned or rewound from the source, whose WAL is needed for consistency
+        self._request_task: asyncio.Task[None] | None = None
+        self._streamed_at = boottime()
+        self._freshly_copied = False  # just cloned or rewound from the source, whose WAL is needed for consistency
         self._rewinds = Rewinds()
-        self._takes_wal = True
+        self._receives_wal = True
         self._no_restart_before = 0
         self._cascade = Cascade(instance)
         self._not_consistent_since = 0
         self._replayed, self._moved = 0, boottime()  # the replay LSN, and since when it is unchanged
-        self._came = (0, boottime())  # the replay LSN at the last poll, and when WAL last arrived
+        self._last_arrival = (0, boottime())  # the replay LSN at the last poll, and when WAL last arrived
 
     # --- the source ---------------------------------------------------------------------------------------------
 
@@ -84,7 +86,7 @@ class SourceFollower:
 
     def first_upstream(self) -> Upstream | None:
         """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
-        return self.upstream() if self._made and self._takes_wal else None
+        return self.upstream() if self._freshly_copied and self._receives_wal else None
 
     @property
     def key(self) -> tuple[Member, str]:
@@ -107,37 +109,37 @@ class SourceFollower:
         instance = self._instance
         lease = instance.lease
         assert lease is not None
-        status = await instance.look()
-        self._ask(status, lease)
+        status = await instance.poll_postgres()
+        self._poll_in_background(status, lease)
         if status is None:
             return await self._not_consistent()
         self._not_consistent_since = 0
         streaming = status.receiver is not None and status.receiver.status == "streaming"
-        await apply_config(instance, NOBODY, door="open")
+        await apply_config(instance, UNSATISFIABLE, gate="open")
         instance.report.state, instance.report.reason = "running", ""
-        await self._cascade.keep(lease)
-        if await self._restarts():  # before a promotion, which would wait for the paused replay forever
+        await self._cascade.reconcile(lease)
+        if await self._stop_if_restart_needed():  # before a promotion, which would wait for the paused replay forever
             return 0.0
         if await role_changes.promote_if_requested(instance, status, self.archive):
             return 0.0
-        self._takes_wal = should_receive_wal(self._takes_wal, instance.volume.space)
-        if not self._takes_wal:
+        self._receives_wal = should_receive_wal(self._receives_wal, instance.volume.space)
+        if not self._receives_wal:
             instance.report.site |= {"streaming": False, "replays": False, "problem": "the volume is full"}
             return await suspend_streaming(instance)
         follows = instance.standby.following == self.key
-        replays = follows and not streaming and self._replays(status, lease)
+        replays = follows and not streaming and self._is_replaying_archive(status, lease)
         self._report(status, streaming=streaming and follows, replays=replays)
         if (streaming and follows) or replays:
-            self._streamed, self._made, self._rewinds = boottime(), False, Rewinds()
-            await self._record_line(status, lease)
-            if replays and self._is_stuck(status) and self._says is not None:
-                await self._attach(self._says.line)
+            self._streamed_at, self._freshly_copied, self._rewinds = boottime(), False, Rewinds()
+            await self._record_timeline(status, lease)
+            if replays and self._is_stuck(status) and self._source_status is not None:
+                await self._attach(self._source_status.line)
             return 1.0
-        if instance.standby.following == self.key and boottime() - self._streamed < SILENT_STREAM:
+        if instance.standby.following == self.key and boottime() - self._streamed_at < SILENT_STREAM:
             return 0.5
         return await self._decide(lease)
 
-    async def _restarts(self) -> bool:
+    async def _stop_if_restart_needed(self) -> bool:
         """Stop the server if replay is paused by a setting that is lower than on the source, and return whether it did.
 
         An example is `max_connections`. The server then restarts with the source's value. The other instances replay
@@ -146,11 +148,13 @@ class SourceFollower:
         instance = self._instance
         if instance.terminating or boottime() < self._no_restart_before:
             return False
-        if not (await instance.server.repair.replay()).paused or not (lacks := await instance.server.repair.lacking()):
+        if not (await instance.server.repair.replay_status()).paused or not (
+            too_low := await instance.server.repair.settings_below_primary()
+        ):
             return False  # replay is running, or a user paused it on purpose
         self._no_restart_before = boottime() + RESTART_EVERY
         message = (
-            f"{instance.env.instance}: replay is paused because the source has a higher {', '.join(lacks)}; "
+            f"{instance.env.instance}: replay is paused because the source has a higher {', '.join(too_low)}; "
             "remedy: restart."
         )
         log.warning("%s", message)
@@ -158,58 +162,61 @@ class SourceFollower:
         await self._stop()
         return True
 
-    def _replays(self, status: ServerStatus, lease: LeaseState) -> bool:
+    def _is_replaying_archive(self, status: ServerStatus, lease: LeaseState) -> bool:
         """Return whether the archive is replayed normally. PostgreSQL then needs no help, even to change timelines."""
-        says = self.archive.source()
-        if self.archive.wish is None or says is None or self.archive.problem:
+        source_status = self.archive.source()
+        if self.archive.settings is None or source_status is None or self.archive.problem:
             return False
-        if self._says is not None and self._says.system_identifier != says.system_identifier:
+        if self._source_status is not None and self._source_status.system_identifier != source_status.system_identifier:
             return False  # the source was restored and archives elsewhere now, so this archive has ended
-        return source.verdict(status.position, lease, says, self._instance.postgres.system_identifier).kind == "attach"
+        return (
+            source.verdict(status.position, lease, source_status, self._instance.postgres.system_identifier).kind
+            == "attach"
+        )
 
     def _is_stuck(self, status: ServerStatus) -> bool:
         """Return True once per `STUCK_AFTER` while the archive has a newer timeline and replay makes no progress."""
-        says, now = self.archive.source(), boottime()
-        if status.replayed_lsn != self._replayed or says is None or says.timeline == status.timeline:
+        source_status, now = self.archive.source(), boottime()
+        if status.replayed_lsn != self._replayed or source_status is None or source_status.timeline == status.timeline:
             self._replayed, self._moved = status.replayed_lsn, now
         if now - self._moved < STUCK_AFTER:
             return False
         self._moved = now
         return True
 
-    def _ask(self, status: ServerStatus | None, lease: LeaseState) -> None:
+    def _poll_in_background(self, status: ServerStatus | None, lease: LeaseState) -> None:
         """Poll the source in the background unless streaming is healthy. The loop must not wait for another site."""
         receiver = status.receiver if status is not None else None
-        well = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
-        if (well and self._instance.standby.following == self.key) or boottime() - self._asked_at < ASK_EVERY:
+        healthy = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
+        if (healthy and self._instance.standby.following == self.key) or boottime() - self._requested_at < ASK_EVERY:
             return
-        if self._asking is None or self._asking.done():
-            self._asked_at = boottime()
-            self._asking = asyncio.create_task(self._ask_source())
+        if self._request_task is None or self._request_task.done():
+            self._requested_at = boottime()
+            self._request_task = asyncio.create_task(self._poll_source())
 
-    async def _ask_source(self) -> None:
+    async def _poll_source(self) -> None:
         try:
-            self._says, self._error = await self._identify(), ""
+            self._source_status, self._error = await self._identify(), ""
         except MatriarchError as e:
-            self._says, self._error = None, str(e)
+            self._source_status, self._error = None, str(e)
 
     async def _identify(self) -> source.SourceStatus:
         """Return the source's status from the server, or else from its archive. Raises Unavailable."""
-        self._by_archive, away = False, ""
+        self._by_archive, server_error = False, ""
         if self._config().host:
             try:
                 found = await self._instance.server.source.identify(self.upstream())
             except Unavailable as e:
-                if self.archive.wish is None:
+                if self.archive.settings is None:
                     raise
-                away = str(e)
+                server_error = str(e)
             else:
-                self._away = ""
+                self._server_error = ""
                 return found
-        self._away = away
+        self._server_error = server_error
         if (shown := self.archive.source()) is None:
             problem = self.archive.problem or "the archive has not been read yet"
-            raise Unavailable(f"{away}; {problem}" if away else problem)
+            raise Unavailable(f"{server_error}; {problem}" if server_error else problem)
         self._by_archive = True
         return shown
 
@@ -221,22 +228,22 @@ class SourceFollower:
         if (
             boottime() - self._not_consistent_since > 5 * SECOND
             and instance.standby.following != self.key
-            and self._says
+            and self._source_status
         ):
             await self._attach(())  # its end of WAL cannot be queried yet
         return 0.5
 
     async def _decide(self, lease: LeaseState) -> float:
-        instance, says = self._instance, self._says
-        if says is None:
+        instance, source_status = self._instance, self._source_status
+        if source_status is None:
             return 0.5
         assert instance.config is not None
-        found = source.verdict(await instance.position(), lease, says, instance.postgres.system_identifier)
-        self._error = found.why if found.kind == "wait" else self.archive.problem if self.archive.wish else ""
+        found = source.verdict(await instance.position(), lease, source_status, instance.postgres.system_identifier)
+        self._error = found.why if found.kind == "wait" else self.archive.problem if self.archive.settings else ""
         match found.kind:
             case "attach":
                 if (
-                    boottime() - self._streamed > GONE_AFTER
+                    boottime() - self._streamed_at > GONE_AFTER
                     and instance.standby.following == self.key
                     and not self._by_archive
                 ):
@@ -251,10 +258,10 @@ class SourceFollower:
                 if instance.standby.following == self.key and (self._by_archive or again):
                     return 1.0  # PostgreSQL keeps retrying both the server and the archive by itself
                 if instance.standby.following != self.key:
-                    self._streamed = boottime()
-                await self._attach(says.line)
+                    self._streamed_at = boottime()
+                await self._attach(source_status.line)
                 return 1.0
-            case "rewind" if why := instance.not_by_a_copy(lease):
+            case "rewind" if why := instance.data_discard_blocker(lease):
                 self._error = why
                 return 1.0
             case "rewind" if self._by_archive and self._config().host and not self._config().forced:
@@ -279,7 +286,7 @@ class SourceFollower:
         async with instance.control:
             if not instance.is_holder or instance.lease is None or instance.lease.mode != "follow":
                 return  # the Lease changed while waiting for the lock
-            with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
+            with instance.intentional_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.following.attach(self.upstream(), line=line)
             self._attached = boottime()
             if instance.standby.following != self.key:
@@ -287,14 +294,14 @@ class SourceFollower:
                 log_transition(instance, "attach-source")
                 log.info("following %s", self.key[1])
 
-    async def _record_line(self, status: ServerStatus, lease: LeaseState) -> None:
+    async def _record_timeline(self, status: ServerStatus, lease: LeaseState) -> None:
         """Record the source's new timeline in the Lease after its failover, for the other instances to compare with."""
-        says = self._says
+        source_status = self._source_status
         timeline = status.receiver.timeline if status.receiver is not None else status.timeline
-        if says is None or timeline == lease.timeline:
+        if source_status is None or timeline == lease.timeline:
             return
-        if says.timeline == timeline:
-            await self._change(lambda s: following.line_followed(s, says.line))
+        if source_status.timeline == timeline:
+            await self._change(lambda s: following.line_followed(s, source_status.line))
 
     async def _change(self, derive: role_changes.Derive) -> None:
         try:
@@ -315,7 +322,7 @@ class SourceFollower:
         """
         instance, lease = self._instance, self._instance.lease
         assert lease is not None
-        by_archive = not await self._serves(lease)
+        by_archive = not await self._source_is_available(lease)
         if instance.server_role != "stopped":
             await self._stop()
         host = self.archive.name if by_archive else self._config().host
@@ -325,17 +332,17 @@ class SourceFollower:
                 made = instance.files.renew_incarnation(instance.env.claim_uid)
                 instance.me = Member(instance.env.instance, made.id)
             instance.standby.following = None
-            await instance.sync_beats()
+            await instance.sync_heartbeat()
             if by_archive:
                 await self.archive.copy(lease.system_identifier, self._progress_in_place)
             else:
                 await instance.server.cloning.clone(self.upstream(), progress=self._progress)
-            self._made, self._rewinds = True, Rewinds()
+            self._freshly_copied, self._rewinds = True, Rewinds()
             log.info("cloned from %s as %s", host, instance.me)
         finally:
             instance.busy = ""
 
-    async def _serves(self, lease: LeaseState) -> bool:
+    async def _source_is_available(self, lease: LeaseState) -> bool:
         """Return whether the source server is available to clone from.
 
         Raises Unavailable if it is unreachable and there is no archive, or if it is a different database system.
@@ -343,33 +350,35 @@ class SourceFollower:
         if not self._config().host:
             return False
         try:
-            says = await self._instance.server.source.identify(self.upstream())
+            source_status = await self._instance.server.source.identify(self.upstream())
         except Unavailable as e:
-            if self.archive.wish is None:
+            if self.archive.settings is None:
                 raise
             log.warning("cannot reach the source, cloning from its archive: %s", e)
             return False
-        if lease.system_identifier not in ("", says.system_identifier):
-            msg = f"the source is database system {says.system_identifier}, but this cluster is a copy of"
+        if lease.system_identifier not in ("", source_status.system_identifier):
+            msg = f"the source is database system {source_status.system_identifier}, but this cluster is a copy of"
             raise Unavailable(f"{msg} {lease.system_identifier}: correct spec.replica.source")
         return True
 
     async def record_copy(self) -> None:
         """Record the first instance's completed clone in the Lease as epoch 1. Raises Unavailable."""
         instance, me = self._instance, self._instance.me
-        says = await self._identify()
-        if me is None or says.system_identifier != instance.postgres.system_identifier:
+        source_status = await self._identify()
+        if me is None or source_status.system_identifier != instance.postgres.system_identifier:
             raise Unavailable(
                 f"the volume contains database system {instance.postgres.system_identifier}, but the source is "
-                f"{says.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
+                f"{source_status.system_identifier}: correct spec.replica.source, or delete this cluster with its data"
             )
         try:
             await instance.leases.change(
-                lambda s: following.bootstrapped(s, me, says.system_identifier, says.line, new_nonce())
+                lambda s: following.bootstrapped(
+                    s, me, source_status.system_identifier, source_status.line, new_nonce()
+                )
             )
         except (LeaseChanged, ValueError) as e:
             raise Unavailable(str(e)) from e
-        self._made = True
+        self._freshly_copied = True
 
     async def _rewind(self) -> None:
         """Rewind WAL that the source does not have. Re-clone after two failures."""
@@ -383,8 +392,8 @@ class SourceFollower:
             await self._stop()
             result = await instance.server.cloning.rewind(self.upstream())
             log.info("rewind: %s", result)
-            self._made = result.done
-            self._rewinds.note(result, boottime())
+            self._freshly_copied = result.done
+            self._rewinds.record(result, boottime())
         finally:
             instance.busy = ""
         if self._rewinds.failed:
@@ -393,9 +402,9 @@ class SourceFollower:
     async def _stop(self) -> None:
         instance = self._instance
         async with instance.control:
-            with instance.wanted_stop():
+            with instance.intentional_stop():
                 stopped = await instance.server.lifecycle.stop("fast", timeout=30.0)
-                if not stopped and not await instance.supervisor.end_others(5.0):
+                if not stopped and not await instance.supervisor.kill_others(5.0):
                     raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
                 instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
 
@@ -417,10 +426,10 @@ class SourceFollower:
     # --- status -------------------------------------------------------------------------------------------------
 
     def _report(self, status: ServerStatus, *, streaming: bool, replays: bool) -> None:
-        if streaming or status.replayed_lsn != self._came[0]:
-            self._came = (status.replayed_lsn, boottime())
-        problem = "" if streaming else self._away if replays else self._error
-        if replays and boottime() - self._came[1] > ARCHIVE_IDLE_LIMIT:
+        if streaming or status.replayed_lsn != self._last_arrival[0]:
+            self._last_arrival = (status.replayed_lsn, boottime())
+        problem = "" if streaming else self._server_error if replays else self._error
+        if replays and boottime() - self._last_arrival[1] > ARCHIVE_IDLE_LIMIT:
             replays = False
             problem = (
                 f"the archive has had no new WAL for {ARCHIVE_IDLE_LIMIT // SECOND // 60} minutes, although a running "

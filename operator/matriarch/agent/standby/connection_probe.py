@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from matriarch.agent.instance import Instance
 from matriarch.decide.instance import frozen
-from matriarch.decide.instance.frozen import KNOCK_EVERY, ProbeAttempt
+from matriarch.decide.instance.frozen import PROBE_EVERY, ProbeAttempt
 
 
 class ConnectionProbe:
@@ -12,19 +12,21 @@ class ConnectionProbe:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._knock: ProbeAttempt | None = None
+        self._attempt: ProbeAttempt | None = None
         self._begun = 0
 
-    def look(self, now: int) -> int:
+    def poll(self, now: int) -> int:
         """Return since when PostgreSQL has been frozen (boot-time ns), or 0 if it is not frozen or not a standby."""
         server = self._instance.server
         if self._instance.server_role != "standby":
-            self._knock = None
-        elif self._knock is not None:
-            self._knock = frozen.update_probe(self._knock, server.repair.turns(), now)
-        elif now - self._begun >= KNOCK_EVERY:
+            self._attempt = None
+        elif self._attempt is not None:
+            self._attempt = frozen.update_probe(self._attempt, server.repair.context_switches(), now)
+        elif now - self._begun >= PROBE_EVERY:
             self._begun = now
-            turns = server.repair.turns()  # read this first, because the postmaster may respond immediately
-            if turns is not None and server.repair.knock():
-                self._knock = ProbeAttempt(turns, now, now)
-        return frozen.frozen_since(self._knock)
+            switches = (
+                server.repair.context_switches()
+            )  # read this first, because the postmaster may respond immediately
+            if switches is not None and server.repair.probe_postmaster():
+                self._attempt = ProbeAttempt(switches, now, now)
+        return frozen.frozen_since(self._attempt)

@@ -28,7 +28,7 @@ from matriarch.decide.instance.disk_space import should_receive_wal
 from matriarch.decide.instance.replica_repair import PrimaryReport
 from matriarch.postgres.conninfo import Upstream, slot_name
 from matriarch.postgres.lsn import parse_lsn
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
@@ -46,28 +46,30 @@ class Follower:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self.doctor = ReplicaRepair(instance, again=self._again, stop=self._stop_in_turn, clone=self._clone_anew)
+        self.repair = ReplicaRepair(instance, again=self._reattach, stop=self._stop_with_lock, clone=self._reclone)
         self._relay = Relay(instance)
-        self._unready = OfflineWalPosition(instance)
+        self._offline_position = OfflineWalPosition(instance)
         self._copies_slots = True  # the setting at the time the standby was attached
-        self._streamed = boottime()
-        self._made_from: Member | None = None  # source of the last clone or rewind, whose WAL is needed for consistency
+        self._streamed_at = boottime()
+        self._copied_from: Member | None = (
+            None  # source of the last clone or rewind, whose WAL is needed for consistency
+        )
         self._slots_at = 0
         self._waiting_since = 0
         self._slots_task: asyncio.Task[None] | None = None
-        self._warmth: asyncio.Task[None] | None = None
-        self._takes_wal = True
+        self._ping_task: asyncio.Task[None] | None = None
+        self._receives_wal = True
 
     def first_upstream(self, lease: LeaseState) -> Upstream | None:
         """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
         instance = self._instance
-        address = instance.addresses.get(self._made_from.instance) if self._made_from else None
-        if self._made_from is None or self._made_from != lease.holder or address is None:
+        address = instance.addresses.get(self._copied_from.instance) if self._copied_from else None
+        if self._copied_from is None or self._copied_from != lease.holder or address is None:
             return None
-        if not self._takes_wal:
+        if not self._receives_wal:
             return None
         self._copies_slots = self._shall_copy_slots
-        return self.upstream(self._made_from, address) if instance.election.promised <= lease.epoch else None
+        return self.upstream(self._copied_from, address) if instance.election.promised <= lease.epoch else None
 
     async def step(self) -> float:
         """Run one iteration, and return the seconds until the next. Raises Unavailable on a timeout."""
@@ -76,60 +78,60 @@ class Follower:
         assert lease is not None
         assert me is not None
         assert lease.holder is not None
-        status = await instance.look()
-        if (pause := await self.doctor.examine(status)) is not None:
+        status = await instance.poll_postgres()
+        if (pause := await self.repair.examine(status)) is not None:
             return pause
-        self._takes_wal = should_receive_wal(self._takes_wal, instance.volume.space)
-        if not self._takes_wal:
+        self._receives_wal = should_receive_wal(self._receives_wal, instance.volume.space)
+        if not self._receives_wal:
             return await suspend_streaming(instance)
         if status is None:
             return await self._not_ready(lease, me, lease.holder)
-        self._unready.forget()
+        self._offline_position.reset()
         streams = status.receiver is not None and status.receiver.status == "streaming"
         if streams:
-            self._streamed = boottime()
+            self._streamed_at = boottime()
             instance.standby.has_followed = True
-            self.doctor.rewinds = Rewinds()
-            self.doctor.waits = False
+            self.repair.rewinds = Rewinds()
+            self.repair.waits = False
         address = instance.addresses.get(lease.holder.instance)
         if address is None:
             instance.report.reason = f"the address of {lease.holder.instance} is unknown"
             return 0.5
-        silent_since = 0 if streams else self._streamed
-        self._relay.look(lease, status, silent_since=silent_since, still_since=self.doctor.receiver_still_since)
+        silent_since = 0 if streams else self._streamed_at
+        self._relay.poll(lease, status, silent_since=silent_since, still_since=self.repair.receiver_still_since)
         _, source = self._relay.source(lease.holder, address)
         # Do not re-attach during a promotion. A history file may have arrived before any WAL of its timeline, and
         # querying the position would treat that timeline as abandoned.
         copies = self._copies_slots == self._shall_copy_slots or lease.promoting is not None
         attached = instance.standby.following == (lease.holder, source) and copies
-        if attached and boottime() - self._streamed < SILENT_STREAM:
+        if attached and boottime() - self._streamed_at < SILENT_STREAM:
             instance.report.state = "running"
             if instance.standby.diagnosis is None:
                 instance.report.reason = self._relay.reason
-            self._made_from = None
-            await apply_config(instance, NOBODY, door=standby_gate_state(instance))
+            self._copied_from = None
+            await apply_config(instance, UNSATISFIABLE, gate=standby_gate_state(instance))
             slots = [slot_name(m.instance) for m in synchronized_if_elected(lease, me)]
             await instance.server.quorum.set_standby_names(names_if_elected(lease, me), slots=slots)
             if boottime() - self._slots_at > SLOTS_EVERY:
                 self._slots_at = boottime()
-                if instance.cascades and not instance.copies_slots and await self._forget_copies():
+                if instance.cascades and not instance.copies_slots and await self._remove_slot_copies():
                     return 0.0
                 # Run these in the background. The primary may be down, and the loop must not wait for it.
                 self._slots_task = asyncio.create_task(self._keep_slots(lease.holder))
-                self._warmth = asyncio.create_task(self._keep_warm(lease))
+                self._ping_task = asyncio.create_task(self._ping_voters(lease))
             return 1.0
-        if why := await self._stays(status):
+        if why := await self._hold_reason(status):
             instance.report.state, instance.report.reason = "running", why
             instance.standby.has_followed = (
                 True  # a delayed replica is never elected, so all of its WAL came from a primary
             )
-            await apply_config(instance, NOBODY, door=standby_gate_state(instance))
+            await apply_config(instance, UNSATISFIABLE, gate=standby_gate_state(instance))
             return 2.0
         return await self._decide(lease, me, lease.holder, address)
 
-    async def _stays(self, status: ServerStatus) -> str:
+    async def _hold_reason(self, status: ServerStatus) -> str:
         """Return why a delayed replica that is not streaming must be left alone, or an empty string."""
-        if self.doctor.held:  # PostgreSQL starts no stream while paused, and a rewind would bring in current data
+        if self.repair.held:  # PostgreSQL starts no stream while paused, and a rewind would bring in current data
             return "replay was paused manually, so the replica is left unchanged"
         if self._instance.delay and status.received_lsn is None and not await self._replayed_all():
             return "replaying local WAL with the configured delay before streaming"
@@ -137,7 +139,7 @@ class Follower:
 
     async def _replayed_all(self) -> bool:
         try:
-            with self._instance.wanted_stop():  # for the same reason as in Instance.position()
+            with self._instance.intentional_stop():  # for the same reason as in Instance.position()
                 await self._instance.server.following.vote_position(timeout=0.5)
         except Unavailable:
             return False
@@ -158,8 +160,8 @@ class Follower:
             (holder, source),
             (holder, address),
         ):  # a cascading replica starts at the primary
-            self._unready.forget()
-        elif (end := await self._unready.end()) is not None:
+            self._offline_position.reset()
+        elif (end := await self._offline_position.end()) is not None:
             return await self._decide(lease, me, holder, address, end=end)
         return 0.5
 
@@ -178,7 +180,7 @@ class Follower:
             position=end or await instance.position(),
             lease=lease,
             promised=instance.election.promised,
-            rewind_failed=self.doctor.rewinds.failed,
+            rewind_failed=self.repair.rewinds.failed,
             waited=self._waiting_since > 0 and boottime() - self._waiting_since > PATIENCE,
         )
         verdict = attach.verdict(facts)
@@ -186,18 +188,18 @@ class Follower:
             confirmed, streaming = await self._confirmed(holder)
             verdict = attach.verdict(attach.with_primary_response(facts, confirmed=confirmed, streaming=streaming))
         instance.report.reason = verdict.why
-        self.doctor.waits = verdict.kind in ("wait", "rewind")
+        self.repair.waits = verdict.kind in ("wait", "rewind")
         self._waiting_since = (self._waiting_since or boottime()) if verdict.kind == "wait" else 0
         match verdict.kind:
             case "attach":
                 await self._attach(lease, holder, address, ready=end is None)
                 return 0.5
-            case "rewind" if why := instance.not_by_a_copy(lease):
+            case "rewind" if why := instance.data_discard_blocker(lease):
                 instance.report.state, instance.report.reason = "waiting", why
                 return 0.5
-            case "rewind" if (pause := self.doctor.rewinds.pause(boottime())) > 0:
+            case "rewind" if (pause := self.repair.rewinds.pause(boottime())) > 0:
                 instance.report.state = "waiting"
-                instance.report.reason = f"{verdict.why}; {self.doctor.rewinds.why}"
+                instance.report.reason = f"{verdict.why}; {self.repair.rewinds.why}"
                 return min(pause, 1.0)
             case "rewind":
                 return 0.0 if await self._rewind(holder, address) else 5.0
@@ -236,12 +238,12 @@ class Follower:
             line = lease.lineage if lease.promoting is None and ready else ()
             source, at = self._relay.source(holder, address)
             self._copies_slots = self._shall_copy_slots
-            with instance.wanted_stop():  # removing an abandoned timeline's history restarts the standby
+            with instance.intentional_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.following.attach(self.upstream(source, at), line=line)
             instance.standby.following = (holder, at)
             log_transition(instance, "attach")
-            self._unready.forget()
-            self._streamed = boottime()
+            self._offline_position.reset()
+            self._streamed_at = boottime()
         log.info("following %s at epoch %d", source.instance, newest.epoch)
 
     async def _keep_slots(self, holder: Member) -> None:
@@ -258,7 +260,7 @@ class Follower:
         except (Unavailable, Refused, KeyError, ValueError):
             flushed = {}
         try:
-            await instance.server.slots.ensure_slots({slot_name(i): flushed.get(i) for i in instance.others})
+            await instance.server.slots.ensure_slots({slot_name(i): flushed.get(i) for i in instance.other_instances})
             await instance.server.logical.wake_slot_worker()
             for name in await instance.server.logical.drop_leftovers():
                 log.info(
@@ -270,7 +272,7 @@ class Follower:
         except MatriarchError as e:
             log.info("cannot maintain the replication slots: %s", e)
 
-    async def _forget_copies(self) -> bool:
+    async def _remove_slot_copies(self) -> bool:
         """Remove logical slot copies from before this replica cascaded. Return True if PostgreSQL was stopped.
 
         Nothing advances those copies any more. They would retain WAL here forever and, through hot standby feedback,
@@ -280,7 +282,7 @@ class Follower:
         PostgreSQL invalidates its copies when their rows or WAL are removed.
         """
         instance = self._instance
-        copies = [s.name for s in await instance.server.logical.logical_slots() if s.copy and s.whole]
+        copies = [s.name for s in await instance.server.logical.failover_slots() if s.synced and s.usable]
         if not copies:
             return False
         log.info("restarting to remove the copies of the logical slots %s", ", ".join(copies))
@@ -289,7 +291,7 @@ class Follower:
             await instance.server.logical.remove_copies(copies)
         return True
 
-    async def _keep_warm(self, lease: LeaseState) -> None:
+    async def _ping_voters(self, lease: LeaseState) -> None:
         """Keep connections to the other voters open, because a TLS handshake would add 20 ms to an election."""
         instance = self._instance
         others = [v.instance for v in lease.voters if v != instance.me]
@@ -310,7 +312,7 @@ class Follower:
 
     async def _rewind(self, holder: Member, address: str) -> bool:
         instance = self._instance
-        if not await self.doctor.rewinds.may_begin(instance.server, self.upstream(holder, address)):
+        if not await self.repair.rewinds.may_begin(instance.server, self.upstream(holder, address)):
             return True
         instance.busy, instance.report.state, instance.report.reason = (
             "rewinding",
@@ -330,10 +332,10 @@ class Follower:
             except Unavailable as e:  # for example, the crash recovery before the rewind times out on every attempt
                 result = RewindResult(done=False, reason=str(e))
             log.info("rewind: %s", result)
-            self.doctor.rewinds.note(result, boottime())
+            self.repair.rewinds.record(result, boottime())
             # If no rewind was needed, replay without an upstream first. There may be unreplayed WAL here that belongs
             # to an abandoned timeline.
-            self._made_from = holder if result.done and not result.needless else None
+            self._copied_from = holder if result.done and not result.needless else None
             return result.done or result.refused
         finally:
             instance.busy = ""
@@ -360,30 +362,30 @@ class Follower:
         await self._assert_no_tablespaces(holder)
         await _reachable(address)  # check before giving up this member's vote
         if again:
-            await self.doctor.may_clone()
+            await self.repair.may_clone()
         if instance.server_role != "stopped":
             async with instance.control:
                 await self._stop()
         instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"from {holder.instance}"
-        permit = asyncio.create_task(self.doctor.keep_permit()) if again else None
+        permit = asyncio.create_task(self.repair.keep_permit()) if again else None
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me = Member(instance.env.instance, made.id)
             instance.standby.following = None
-            await instance.sync_beats()
+            await instance.sync_heartbeat()
             await instance.peers.post(
                 holder.instance, "/v1/join", {"member": [instance.me.instance, instance.me.incarnation]}, timeout=5.0
             )
             # Before the first start, replica repair has not requested the primary's report yet.
-            source = self.doctor.source or await upstream.request_upstream_report(instance, holder)
+            source = self.repair.source or await upstream.request_upstream_report(instance, holder)
             await instance.server.cloning.clone(
-                self.upstream(holder, address), progress=self._progress, keep_old=self._both_fit(source)
+                self.upstream(holder, address), progress=self._progress, keep_old=self._clone_fits_beside_data(source)
             )
-            self._made_from = holder
-            self.doctor.rewinds = Rewinds()  # the failures referred to the old data
+            self._copied_from = holder
+            self.repair.rewinds = Rewinds()  # the failures referred to the old data
             log.info("cloned from %s as %s", holder.instance, instance.me)
             if again:
-                await self.doctor.cloned()
+                await self.repair.cloned()
         except Refused as e:
             raise Unavailable(str(e)) from e
         finally:
@@ -393,7 +395,7 @@ class Follower:
 
     async def _assert_no_tablespaces(self, holder: Member) -> None:
         """Refuse before any data is removed: a re-clone fails with tablespaces, though a first clone may work."""
-        server, source = self._instance.server, self.doctor.source
+        server, source = self._instance.server, self.repair.source
         if source is not None and source.tablespaces and await server.datadir.kind() != "none":
             raise Unavailable(
                 f"{holder.instance} has a tablespace, which prevents a re-clone, so the local data is kept: "
@@ -401,26 +403,28 @@ class Follower:
             )
         await server.cloning.assert_no_tablespaces()
 
-    def _both_fit(self, source: PrimaryReport | None) -> bool:
+    def _clone_fits_beside_data(self, source: PrimaryReport | None) -> bool:
         """Return whether the clone fits beside the existing data, in which case a failed clone loses nothing."""
         return source is None or not source.used_bytes or self._instance.volume.space.free_bytes > source.used_bytes
 
-    async def _again(self) -> None:
+    async def _reattach(self) -> None:
         """Attach again, but only if the timelines allow it. A diverged standby would acknowledge WAL that it lacks."""
         lease, me = self._instance.lease, self._instance.me
         address = self._instance.addresses.get(lease.holder.instance) if lease and lease.holder else None
         if lease is None or lease.holder is None or me is None or address is None:
             return
-        if await self._instance.look() is None:
+        if await self._instance.poll_postgres() is None:
             await self._not_ready(lease, me, lease.holder)
         else:
             await self._decide(lease, me, lease.holder, address)
 
-    async def _clone_anew(self) -> None:
+    async def _reclone(self) -> None:
         lease = self._instance.lease
         if lease is None or lease.holder is None or lease.holder == self._instance.me:
             raise Unavailable("no primary is known to clone from")
-        if why := self._instance.not_by_a_copy(lease):  # `decide/ha/role.py` checks this for the loop's own clone step
+        if why := self._instance.data_discard_blocker(
+            lease
+        ):  # `decide/ha/role.py` checks this for the loop's own clone step
             raise Unavailable(why)
         await self.clone(lease, lease.holder)
 
@@ -429,16 +433,16 @@ class Follower:
         share = min(100, 100 * progress.done_bytes // total)
         self._instance.report.reason = f"{progress.step}: {progress.done_bytes >> 20} MiB, {share} %"
 
-    async def _stop_in_turn(self) -> None:
+    async def _stop_with_lock(self) -> None:
         async with self._instance.control:
             await self._stop()
 
     async def _stop(self) -> None:
         instance = self._instance
-        with instance.wanted_stop():
+        with instance.intentional_stop():
             if not await instance.server.lifecycle.stop(
                 "fast", timeout=30.0
-            ) and not await instance.supervisor.end_others(5.0):
+            ) and not await instance.supervisor.kill_others(5.0):
                 raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
             instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
 

@@ -29,40 +29,40 @@ class OfflineWalPosition:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._over: tuple[int, str] | None = None  # the startup process's PID, and the WAL file that it waits for
-        self._since = self._looked_at = self._tried_at = 0
-        self._asking: asyncio.Task[WalPosition | None] | None = None
+        self._awaited: tuple[int, str] | None = None  # the startup process's PID, and the WAL file that it waits for
+        self._since = self._polled_at = self._tried_at = 0
+        self._request_task: asyncio.Task[WalPosition | None] | None = None
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Discard the observations, because PostgreSQL now responds or new WAL may arrive."""
-        self._over = self._asking = None
+        self._awaited = self._request_task = None
 
     async def end(self) -> WalPosition | None:
         """Poll once, and return the end of WAL or None if it is not known yet. Streaming is stopped before a result."""
         instance, now = self._instance, boottime()
-        over = instance.server.waldump.sleeps_over()
-        known = self._over is not None and now - self._looked_at < UNSEEN_FOR
-        self._looked_at = now
-        if not known or over != self._over:
-            self.forget()
-            self._over, self._since = over, now
-        if over is None or now - self._since < STILL_FOR:
+        awaited = instance.server.waldump.awaited_segment()
+        known = self._awaited is not None and now - self._polled_at < UNSEEN_FOR
+        self._polled_at = now
+        if not known or awaited != self._awaited:
+            self.reset()
+            self._awaited, self._since = awaited, now
+        if awaited is None or now - self._since < STILL_FOR:
             return None
-        if self._asking is None:
+        if self._request_task is None:
             if now - self._tried_at < AGAIN_AFTER:
                 return None
             self._tried_at = now
             async with instance.control:
                 await instance.server.following.cut_stream()
                 instance.standby.following = None
-            self._asking = asyncio.create_task(instance.server.waldump.unasked_end(over[1]))
-        if not self._asking.done():
+            self._request_task = asyncio.create_task(instance.server.waldump.find_end_of_wal(awaited[1]))
+        if not self._request_task.done():
             return None
         try:
-            found = self._asking.result()
+            found = self._request_task.result()
         except (MatriarchError, OSError) as e:
             log.warning("cannot find the end of the local WAL: %s", e)
             found = None
         if found is None:
-            self._asking = None
+            self._request_task = None
         return found

@@ -26,71 +26,75 @@ class Relay:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._way = relay.RelayState()
+        self._state = relay.RelayState()
         self._name = ""
-        self._told: tuple[relay.RelayStatus, int, int] | None = None  # (status, request time, local end of WAL then)
-        self._asked_at = 0
-        self._asking: asyncio.Task[None] | None = None
+        self._response: tuple[relay.RelayStatus, int, int] | None = (
+            None  # (status, request time, local end of WAL then)
+        )
+        self._requested_at = 0
+        self._request_task: asyncio.Task[None] | None = None
 
-    def look(self, lease: LeaseState, status: ServerStatus, *, silent_since: int, still_since: int) -> None:
+    def poll(self, lease: LeaseState, status: ServerStatus, *, silent_since: int, still_since: int) -> None:
         """Update the choice of upstream. For a replica that is not cascading, only reset the state."""
         instance, now = self._instance, boottime()
         if instance.config is None or not instance.cascades:
-            self._way, self._told = relay.RelayState(), None
+            self._state, self._response = relay.RelayState(), None
             return
         own = instance.env.instance
         name = relay.choose_relay(instance.config.cascading[own], own, lease, self._name)
         if name != self._name:
-            self._name, self._told = name, None
-        self._ask(status.position.lsn, now)
-        told = self._told if self._told is not None and now - self._told[1] < RESPONSE_TTL else None
-        before = self._way
-        self._way = relay.update_relay_state(
+            self._name, self._response = name, None
+        self._poll_in_background(status.position.lsn, now)
+        response = self._response if self._response is not None and now - self._response[1] < RESPONSE_TTL else None
+        before = self._state
+        self._state = relay.update_relay_state(
             before,
             relay.RelayObservation(
                 now=now,
                 lease=lease,
-                told=told[0] if told is not None else None,
-                lsn=told[2] if told is not None else 0,
+                status=response[0] if response is not None else None,
+                lsn=response[2] if response is not None else 0,
                 runs=instance.standby.following is not None,
                 votes=instance.me in lease.voters,
                 silent_since=silent_since,
                 still_since=still_since,
             ),
         )
-        if self._way.left > before.left:
-            log.warning("%s %s: falling back to the primary", name, self._way.why)
+        if self._state.departures > before.departures:
+            log.warning("%s %s: falling back to the primary", name, self._state.why)
 
     @property
     def reason(self) -> str:
         """A message on why a cascading replica streams from the primary, or empty if nothing blocks the relay."""
-        if self._way.relay is not None or not self._way.why:
+        if self._state.relay is not None or not self._state.why:
             return ""
-        return f"streams from the primary: {f'{self._name} {self._way.why}' if self._name else 'no replica is a voter'}"
+        return (
+            f"streams from the primary: {f'{self._name} {self._state.why}' if self._name else 'no replica is a voter'}"
+        )
 
     def source(self, holder: Member, address: str) -> tuple[Member, str]:
         """Return the member to stream from, the relay or the primary, and its address."""
-        chosen = self._way.relay
-        if chosen is None or self._way.holder != holder or self._instance.standby.following is None:
+        chosen = self._state.relay
+        if chosen is None or self._state.holder != holder or self._instance.standby.following is None:
             return holder, address
         found = self._instance.addresses.get(chosen.instance)
         return (chosen, found) if found is not None else (holder, address)
 
-    def _ask(self, lsn: int, now: int) -> None:
+    def _poll_in_background(self, lsn: int, now: int) -> None:
         """Poll the relay in the background. It may be down, and the loop must not wait for it."""
-        busy = self._asking is not None and not self._asking.done()
-        if self._name and not busy and now - self._asked_at >= ASK_EVERY:
-            self._asked_at = now
-            self._asking = asyncio.create_task(self._ask_relay(self._name, lsn, now))
+        busy = self._request_task is not None and not self._request_task.done()
+        if self._name and not busy and now - self._requested_at >= ASK_EVERY:
+            self._requested_at = now
+            self._request_task = asyncio.create_task(self._poll_relay(self._name, lsn, now))
 
-    async def _ask_relay(self, name: str, lsn: int, now: int) -> None:
+    async def _poll_relay(self, name: str, lsn: int, now: int) -> None:
         try:
-            said = await self._instance.peers.get(name, "/v1/status")
-            member = Member(name, str(said["incarnation"]))
-            told = relay.RelayStatus(
-                member, int(said["epoch"]), str(said.get("upstream") or ""), parse_lsn(said["lsn"])
+            response = await self._instance.peers.get(name, "/v1/status")
+            member = Member(name, str(response["incarnation"]))
+            status = relay.RelayStatus(
+                member, int(response["epoch"]), str(response.get("upstream") or ""), parse_lsn(response["lsn"])
             )
         except (Unavailable, Refused, KeyError, ValueError):
             return  # its previous response stays valid for a short time
         if name == self._name:
-            self._told = (told, now, lsn)
+            self._response = (status, now, lsn)

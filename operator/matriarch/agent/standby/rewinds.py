@@ -34,15 +34,15 @@ class Rewinds:
     async def may_begin(self, server: Server, source: Upstream) -> bool:
         """Return whether the source is ready for a rewind. Call this first, so that the server keeps running if not."""
         try:
-            why = await server.cloning.awaits_checkpoint(source)
+            why = await server.cloning.rewind_blocker(source)
         except Unavailable as e:
-            self.note(RewindResult(done=False, refused=True, reason=str(e)), boottime())
+            self.record(RewindResult(done=False, refused=True, reason=str(e)), boottime())
             return False
         if why:  # this ends soon and does not count as a failure
             self.why, self.not_before = why, boottime() + SOON
         return not why
 
-    def note(self, result: RewindResult, now: int) -> None:
+    def record(self, result: RewindResult, now: int) -> None:
         if result.refused and self.refusals < REFUSALS:
             self.refusals += 1
             self.why = result.reason

@@ -66,7 +66,7 @@ class SupervisorClient:
         self._first = True
         self._terminating = False
         self._connection = SeqpacketClient(path, on_open=_nothing, on_message=self._receive, on_lost=self._lost)
-        self._alive = asyncio.create_task(self._say_alive(), name="supervisor keepalive")
+        self._alive = asyncio.create_task(self._send_keepalives(), name="supervisor keepalive")
 
     @classmethod
     async def connect(cls, path: str = SOCKET, *, timeout: float = 10.0) -> SupervisorClient:
@@ -99,7 +99,7 @@ class SupervisorClient:
             terminating=answer["terminating"],
         )
 
-    async def end_others(self, timeout: float = 5.0) -> bool:
+    async def kill_others(self, timeout: float = 5.0) -> bool:
         """SIGKILL every process except the supervisor, the heartbeat process and this agent, until none is left.
 
         This includes the agent's own children. Return False if some remain after `timeout` seconds because they are
@@ -129,7 +129,7 @@ class SupervisorClient:
             await self._alive
         await self._connection.close()
 
-    async def _say_alive(self) -> None:
+    async def _send_keepalives(self) -> None:
         while True:
             await self._connection.send(b'{"op": "alive"}')
             await asyncio.sleep(_KEEPALIVE_INTERVAL)

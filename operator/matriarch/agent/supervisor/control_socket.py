@@ -50,7 +50,7 @@ class Connection:
         """Whether every message so far has been passed to the kernel."""
         return self.open and not self._outbox
 
-    def keep_short(self) -> None:
+    def shrink_send_buffer(self) -> None:
         """Shrink the send buffer, so that the kernel queues few messages for a stalled reader."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16384)
 
@@ -128,7 +128,7 @@ class ControlSocket:
         self._listener.listen(MAX_CONNECTIONS)
         selector.register(self._listener, selectors.EVENT_READ, self._accept)
 
-    def tell_all(self, event: dict[str, Any]) -> None:
+    def broadcast(self, event: dict[str, Any]) -> None:
         for connection in list(self._connections):
             connection.send(event)
 
@@ -137,7 +137,7 @@ class ControlSocket:
             connection.shut()
             self._connections.remove(connection)
             if why:
-                self._console.say(f"connection of process {connection.pid} closed: {why}")
+                self._console.log(f"connection of process {connection.pid} closed: {why}")
 
     def _accept(self) -> None:
         try:
@@ -148,7 +148,7 @@ class ControlSocket:
         raw = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         pid, uid, _ = _CREDENTIALS.unpack(raw)
         if uid != os.getuid():
-            self._console.say(f"rejected process {pid} of user {uid}: only user {os.getuid()} may connect")
+            self._console.log(f"rejected process {pid} of user {uid}: only user {os.getuid()} may connect")
             accepted.close()
             return
         if len(self._connections) >= MAX_CONNECTIONS:

@@ -86,9 +86,9 @@ class Supervisor:
         self._selector = selectors.DefaultSelector()
         self._phase = "locking"
         self._give_up = boottime() + _LOCK_LIMIT
-        self._told_waiting = False
+        self._logged_waiting = False
         self._ending_since = 0
-        self._told_staying = 0
+        self._stuck_warnings = 0
         # A hung heartbeat process is replaced early enough for the new one to hear the voters before the deadline.
         self._heartbeat = ManagedProcess("heartbeat", longest_pause=SECOND, silence=600 * MILLISECOND)
         self._agent = ManagedProcess("agent", longest_pause=5 * SECOND, silence=30 * SECOND)
@@ -132,7 +132,7 @@ class Supervisor:
         if self._phase == "running":
             self._check_deadline(now)
         if self._phase == "running" and self._terminate_at is not None and now >= self._terminate_at:
-            self._end_all("the termination grace period has expired")
+            self._kill_all("the termination grace period has expired")
         match self._phase:
             case "locking":
                 self._try_lock(now)
@@ -143,7 +143,7 @@ class Supervisor:
                     if helper.pid is None and now >= helper.start_at:
                         start(now)
                     elif helper.hangs(now):
-                        self._console.say(f"the {helper.name} is not responding: killing it")
+                        self._console.log(f"the {helper.name} is not responding: killing it")
                         processes.kill([helper.pid] if helper.pid is not None else [])
             case "ending":
                 self._finish_ending(now)
@@ -153,19 +153,19 @@ class Supervisor:
     def _try_lock(self, now: int) -> None:
         if self._lock.take():
             self._phase = "running"
-            self._told_waiting = False
+            self._logged_waiting = False
             self._heartbeat.reset()
             self._agent.reset()
             self._step(now)
         elif now >= self._give_up:
-            self._console.say(
+            self._console.log(
                 f"{self._settings.lock} is still locked after {_LOCK_LIMIT // SECOND} s: another Pod uses "
                 "this volume. Find and delete that Pod; this one restarts automatically."
             )
             raise SystemExit(1)
-        elif not self._told_waiting:
-            self._told_waiting = True
-            self._console.say(f"{self._settings.lock} is locked by another Pod on this volume: waiting for it to exit")
+        elif not self._logged_waiting:
+            self._logged_waiting = True
+            self._console.log(f"{self._settings.lock} is locked by another Pod on this volume: waiting for it to exit")
 
     # The fencing deadline
 
@@ -177,7 +177,7 @@ class Supervisor:
             return
         late = (now - self._deadline) / MILLISECOND
         self._fences += 1
-        self._end_all(f"the fencing deadline passed {late:.1f} ms ago: no voter responds and the Lease is not renewed")
+        self._kill_all(f"the fencing deadline passed {late:.1f} ms ago: no voter responds and the Lease is not renewed")
 
     def _read_deadlines(self) -> None:
         for _ in range(64):
@@ -188,7 +188,7 @@ class Supervisor:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
-                self._console.say(f"cannot read deadlines from the heartbeat process: {error}")
+                self._console.log(f"cannot read deadlines from the heartbeat process: {error}")
                 return
             if len(raw) == watchdog_message.BYTES:
                 epoch, deadline = watchdog_message.unpack(raw)
@@ -200,15 +200,15 @@ class Supervisor:
                 if epoch > self._deadline_epoch or deadline > (self._deadline or 0):
                     self._deadline, self._deadline_epoch = max(deadline, self._deadline or 0), epoch
 
-    def _end_all(self, why: str) -> None:
+    def _kill_all(self, why: str) -> None:
         os.kill(-1, signal.SIGKILL)  # before anything else; -1 excludes PID 1 itself
-        self._phase, self._ending_since, self._told_staying = "ending", boottime(), 0
+        self._phase, self._ending_since, self._stuck_warnings = "ending", boottime(), 0
         self._armed, self._deadline = False, None
         for sweep in self._sweeps:
             sweep.answer(False)  # noqa: FBT003 - the argument is the result
         self._sweeps, self._sweep_at = [], None
         self._orphaned.clear()
-        self._console.say(f"killing all processes: {why}")
+        self._console.log(f"killing all processes: {why}")
 
     def _finish_ending(self, now: int) -> None:
         self._reap()
@@ -216,17 +216,17 @@ class Supervisor:
         if left or self._children_left:
             processes.kill(left)
             stayed = (now - self._ending_since) // _STAY_LIMIT
-            if stayed > self._told_staying:
+            if stayed > self._stuck_warnings:
                 # Do not exit. That would release the lock while they may still write, and the kernel would wait for
                 # them anyway.
-                self._told_staying = stayed
-                self._console.say(
+                self._stuck_warnings = stayed
+                self._console.log(
                     f"processes {left} cannot be killed: they are blocked on disk I/O. The volume stays "
                     "locked, and nothing starts until they exit. Check the node and its storage."
                 )
             return
         took = (boottime() - self._ending_since) / MILLISECOND
-        self._console.say(f"all processes have exited, {took:.0f} ms after the kill")
+        self._console.log(f"all processes have exited, {took:.0f} ms after the kill")
         if self._terminate_at is not None:
             raise SystemExit(0)
         self._lock.drop()
@@ -259,7 +259,7 @@ class Supervisor:
             if pid == self._postgres:
                 self._postgres = None
                 self._last_exit = {"event": "exit", "name": "postgres", "pid": pid, "status": status}
-                self._control.tell_all(self._last_exit)
+                self._control.broadcast(self._last_exit)
                 self._agent.expected(now + _DECIDES)  # voters wait for the agent to act while heartbeats continue
             elif pid == self._agent.pid:
                 self._agent.ended(now)
@@ -267,18 +267,18 @@ class Supervisor:
             elif pid == self._heartbeat.pid:
                 self._heartbeat.ended(now)
                 if self._phase == "running":
-                    self._console.say(f"the heartbeat process exited with status {status}; restarting it")
+                    self._console.log(f"the heartbeat process exited with status {status}; restarting it")
 
     def _agent_ended(self, pid: int, status: int, now: int) -> None:
         if self._phase != "running":
             return
         if self._terminate_at is not None and status == 0:
-            self._end_all("the agent has completed its shutdown")
+            self._kill_all("the agent has completed its shutdown")
             return
         # Kill the agent's subprocesses, so that a new base backup does not run alongside the old one.
         self._orphaned.add(pid)
         self._sweep_at = now
-        self._console.say(f"the agent exited with status {status}; restarting it")
+        self._console.log(f"the agent exited with status {status}; restarting it")
 
     def _sweep(self, now: int) -> None:
         for session in list(self._orphaned):
@@ -301,13 +301,13 @@ class Supervisor:
             return
         now = boottime()
         if self._phase == "locking":
-            self._console.say("termination requested before any process was started")
+            self._console.log("termination requested before any process was started")
             raise SystemExit(0)
         self._terminate_at = now + self._settings.termination_time
-        self._console.say(
+        self._console.log(
             f"termination requested: the agent has {self._settings.termination_time / SECOND:.1f} s to shut down"
         )
-        self._control.tell_all({"event": "terminate", "deadline": self._terminate_at})
+        self._control.broadcast({"event": "terminate", "deadline": self._terminate_at})
 
     # The agent's requests
 
@@ -351,7 +351,7 @@ class Supervisor:
                     terminating=self._terminate_at is not None,
                 )
             case {"op": "end-others", "timeout": int() | float() as seconds} if 0 < seconds <= 600:
-                self._end_others(connection, seconds, answer)
+                self._kill_others(connection, seconds, answer)
             case {"op": "arm"}:
                 self._read_deadlines()
                 if self._deadline is None:
@@ -368,7 +368,7 @@ class Supervisor:
             case _:
                 answer(f"unknown operation {message.get('op')!r} or invalid fields")
 
-    def _end_others(self, connection: Connection, seconds: float, answer: Callable[..., None]) -> None:
+    def _kill_others(self, connection: Connection, seconds: float, answer: Callable[..., None]) -> None:
         now = boottime()
 
         def done(gone: bool) -> None:

@@ -50,7 +50,7 @@ class PresencePort:
         if len(mine) >= MAX_PER_ADDRESS:
             self._close(mine[0], address)  # a peer whose node vanished never closed its connections
         elif self._count >= MAX_CONNECTIONS:
-            self._console.say(
+            self._console.log(
                 f"presence port: the limit of {MAX_CONNECTIONS} connections is reached; rejected one from {address}"
             )
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)

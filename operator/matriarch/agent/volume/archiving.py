@@ -48,22 +48,22 @@ class ArchiverProcess:
     def __init__(self, instance: Instance, socket: str = SOCKET) -> None:
         self._instance, self._socket = instance, socket
         self._process: asyncio.subprocess.Process | None = None
-        self._wish: ArchiveSettings | None = None
-        self._woken: int | None = None
+        self._running_settings: ArchiveSettings | None = None
+        self._reloaded_pid: int | None = None
         self._stored_last = ""  # the token of the demotion whose last segment has been archived
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Keep the archiver running and poll its status, until cancelled."""
         pause = EVERY
         heard = asyncio.get_running_loop().time()
         while True:
             config = self._instance.config
-            wish = config.archive if config is not None else None
+            settings = config.archive if config is not None else None
             now = asyncio.get_running_loop().time()
-            if wish != self._wish or now - heard > SILENCE:
+            if settings != self._running_settings or now - heard > SILENCE:
                 await self.stop()
-                self._wish, heard = wish, now
-            if wish is None:
+                self._running_settings, heard = settings, now
+            if settings is None:
                 self._instance.volume.archive = None
                 self._warn()
             elif self._process is None or self._process.returncode is not None:
@@ -72,28 +72,28 @@ class ArchiverProcess:
                     log.warning("the archiver exited with status %s; restarting it", self._process.returncode)
                     pause = min(2 * pause, LONGEST_PAUSE)
                     await sleep_aligned(RESTART_DELAY)
-                await self._start(wish)
+                await self._start(settings)
             else:
                 try:
-                    self._instance.volume.archive = {**await self._speak(), "store": wish.name}
+                    self._instance.volume.archive = {**await self._exchange_status(), "store": settings.name}
                     heard, pause = now, EVERY
                     self._warn()
-                    await self._last_word()
+                    await self._archive_last_segment()
                 except (OSError, ValueError, TimeoutError) as error:
                     log.debug("cannot get the archiver's status: %s", error)
-            if wish is not None:
+            if settings is not None:
                 self._wake_checkpointer()
             await sleep_aligned(pause)
 
     def _warn(self) -> None:
         """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""
-        instance, said = self._instance, self._instance.volume.archive or {}
-        since = said.get("failing_since") if said.get("pending") else None
+        instance, status = self._instance, self._instance.volume.archive or {}
+        since = status.get("failing_since") if status.get("pending") else None
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
             instance.report.warnings.pop("archive", None)
         else:
             instance.report.warnings["archive"] = (
-                f"cannot archive WAL, so it accumulates on the volume: {said.get('error')}"
+                f"cannot archive WAL, so it accumulates on the volume: {status.get('error')}"
             )
 
     def _wake_checkpointer(self) -> None:
@@ -103,16 +103,16 @@ class ArchiverProcess:
         `checkpoint_timeout` (5 minutes). A reload wakes it.
         """
         pid = self._instance.server.postmaster()
-        if pid is not None and pid != self._woken and self._instance.server_role == "primary":
+        if pid is not None and pid != self._reloaded_pid and self._instance.server_role == "primary":
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
-            self._woken = pid
+            self._reloaded_pid = pid
 
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
         with contextlib.suppress(OSError, ValueError, TimeoutError):
             async with asyncio.timeout(LAST_WORDS):
-                while self._process is not None and (await self._speak())["pending"]:  # noqa: ASYNC110 - polls a process
+                while self._process is not None and (await self._exchange_status())["pending"]:  # noqa: ASYNC110 - polls a process
                     await asyncio.sleep(0.1)
         await self.stop()
 
@@ -124,8 +124,8 @@ class ArchiverProcess:
                 process.kill()
             await process.wait()
 
-    async def _start(self, wish: ArchiveSettings) -> None:
-        environment = {**os.environ, ENVIRONMENT: config_for(self._instance, wish, self._socket).to_json()}
+    async def _start(self, settings: ArchiveSettings) -> None:
+        environment = {**os.environ, ENVIRONMENT: config_for(self._instance, settings, self._socket).to_json()}
         try:
             self._process = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "matriarch.archive.main", env=environment, stdin=asyncio.subprocess.DEVNULL
@@ -133,7 +133,7 @@ class ArchiverProcess:
         except OSError as error:
             raise Unavailable(f"the archiver cannot be started: {error}") from error
 
-    async def _last_word(self) -> None:
+    async def _archive_last_segment(self) -> None:
         """After a demotion, archive the partial last segment for any site that follows this archive.
 
         This is retried until it succeeds, or until the cluster follows the site that took over.
@@ -145,14 +145,14 @@ class ArchiverProcess:
         token = tokens.decode(text)
         if lease is None or lease.timeline != token.timeline:
             return
-        said = await self._ask(f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
-        if said.startswith("ok "):
+        response = await self._send_command(f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
+        if response.startswith("ok "):
             self._stored_last = text
             log.info("archived the last WAL record of this cluster, at %s", token.position)
         else:
-            log.debug("the last segment is not archived yet: %s", said)
+            log.debug("the last segment is not archived yet: %s", response)
 
-    async def _ask(self, line: str) -> str:
+    async def _send_command(self, line: str) -> str:
         async with asyncio.timeout(ANSWER):
             reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
             try:
@@ -161,16 +161,16 @@ class ArchiverProcess:
             finally:
                 writer.close()
 
-    async def _speak(self) -> dict[str, Any]:
+    async def _exchange_status(self) -> dict[str, Any]:
         """Send this member's role to the archiver, and return the archiver's status."""
-        told = json.loads(await self._ask(f"status {'leads' if self._instance.is_holder else 'follows'}"))
-        if not isinstance(told, dict):
+        status = json.loads(await self._send_command(f"status {'leads' if self._instance.is_holder else 'follows'}"))
+        if not isinstance(status, dict):
             raise TypeError("the archiver's status is not a JSON object")
-        return told
+        return status
 
 
 def config_for(
-    instance: Instance, wish: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
+    instance: Instance, settings: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
 ) -> ArchiveConfig:
     """Build the archiver's configuration. Credentials and keys are files in the Pod."""
     env, paths = instance.env, instance.server.paths
@@ -178,38 +178,38 @@ def config_for(
         cluster=ClusterIdentity(
             namespace=env.namespace, name=env.cluster, uid=instance.config.uid if instance.config is not None else ""
         ),
-        store=_store(wish, credentials),
+        store=_store(settings, credentials),
         own_folder=True,
         pgdata=str(paths.pgdata),
-        keys=wish.keys,
+        keys=settings.keys,
         key_folder=KEY_FOLDER,
         socket=socket,
         spool=str(paths.volume / "archive-spool"),
-        max_rate=wish.max_rate,
+        max_rate=settings.max_rate,
         parent=os.getpid(),
     )
 
 
-def _store(wish: ArchiveSettings, credentials: str) -> StoreSpec:
-    if wish.kind == "gcs":
+def _store(settings: ArchiveSettings, credentials: str) -> StoreSpec:
+    if settings.kind == "gcs":
         return StoreSpec(
             gcs=GcsStore(
-                bucket=wish.bucket,
-                prefix=wish.prefix,
-                project=wish.project,
-                endpoint=wish.endpoint,
+                bucket=settings.bucket,
+                prefix=settings.prefix,
+                project=settings.project,
+                endpoint=settings.endpoint,
                 credentials=credentials,
             )
         )
     return StoreSpec(
         s3=S3Store(
-            bucket=wish.bucket,
-            prefix=wish.prefix,
-            region=wish.region,
-            endpoint=wish.endpoint,
-            path_style=wish.path_style,
+            bucket=settings.bucket,
+            prefix=settings.prefix,
+            region=settings.region,
+            endpoint=settings.endpoint,
+            path_style=settings.path_style,
             credentials=credentials,
-            lock=_lock(wish.lock),
+            lock=_lock(settings.lock),
         )
     )
 

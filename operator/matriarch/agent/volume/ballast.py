@@ -28,9 +28,9 @@ class Ballast:
 
     def __init__(self, volume: Path = VOLUME) -> None:
         self.ballast = volume / "ballast"
-        self._crumb = volume / "member" / ".crumb"
+        self._agent_reserve = volume / "member" / ".crumb"
 
-    def look(self) -> tuple[int, int, int]:
+    def measure(self) -> tuple[int, int, int]:
         """Return the volume's total bytes, its free bytes and the size of the ballast."""
         found = os.statvfs(self.ballast.parent)
         try:
@@ -44,7 +44,7 @@ class Ballast:
 
         This attempts a write, because not every kernel reports the state in the file system's flags.
         """
-        probe = self._crumb.with_name(".probe")
+        probe = self._agent_reserve.with_name(".probe")
         try:
             probe.touch()
             probe.unlink()
@@ -64,15 +64,15 @@ class Ballast:
         """Delete the ballast to free its space."""
         self.ballast.unlink(missing_ok=True)
 
-    def keep_crumb(self) -> None:
+    def allocate_agent_reserve(self) -> None:
         """Allocate the small reserve for the agent's own files, if there is enough free space."""
         try:
-            _fill(self._crumb, AGENT_RESERVE_BYTES)
+            _fill(self._agent_reserve, AGENT_RESERVE_BYTES)
         except OSError as e:
-            self._crumb.unlink(missing_ok=True)
+            self._agent_reserve.unlink(missing_ok=True)
             log.debug("cannot reserve space for the agent's own files: %s", e)
 
-    def with_room(self, write: Callable[[], T]) -> T:
+    def retry_if_full(self, write: Callable[[], T]) -> T:
         """Call `write`. If the volume is full, free the small reserve and retry. Raises the last attempt's error."""
         for left in reversed(range(TRIES)):
             try:
@@ -80,7 +80,7 @@ class Ballast:
             except OSError as e:
                 if e.errno not in (errno.ENOSPC, errno.EDQUOT) or not left:
                     raise
-                self._crumb.unlink(missing_ok=True)
+                self._agent_reserve.unlink(missing_ok=True)
                 time.sleep(0.005)  # PostgreSQL may have taken the space first, but it frees what it cannot use
         raise AssertionError
 

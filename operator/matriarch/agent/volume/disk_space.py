@@ -32,55 +32,55 @@ ENDED_WITHIN = 300 * SECOND
 
 
 class DiskSpaceMonitor:
-    """The monitor. `keep` runs as a separate task, so that a hung disk blocks nothing else."""
+    """The monitor. `run` runs as a separate task, so that a hung disk blocks nothing else."""
 
-    def __init__(self, instance: Instance, reserve: Ballast, notices: EventReporter) -> None:
+    def __init__(self, instance: Instance, reserve: Ballast, events: EventReporter) -> None:
         self._instance = instance
         self._reserve = reserve
-        self._notices = notices
+        self._events = events
         self._handed_over = 0
         self._stopped_since = 0
-        self._crumb = False
+        self._has_agent_reserve = False
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="volume")
         self._stuck: asyncio.Future[Any] | None = None
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Poll until cancelled. Log failures and retry."""
         while True:
             try:
-                await self.look()
+                await self.poll()
             except (MatriarchError, OSError) as e:
                 log.warning("cannot check the volume's free space: %s", e)
                 await asyncio.sleep(DISK)
                 continue
             await sleep_aligned(rules.poll_interval(self._instance.volume.space))
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Measure the free space once and act on it. Raises Unavailable or OSError."""
         instance, before = self._instance, self._instance.volume.space
         instance.volume.read_only = instance.server.postmaster() is None and await self._disk(
             self._reserve.is_read_only
         )
-        now = rules.update_space(before, *await self._disk(self._reserve.look))
+        now = rules.update_space(before, *await self._disk(self._reserve.measure))
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
         if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
             await self._disk(self._reserve.release)
             log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
-            now = rules.update_space(now, *await self._disk(self._reserve.look))
+            now = rules.update_space(now, *await self._disk(self._reserve.measure))
         elif rules.should_recreate_ballast(now):
             with contextlib.suppress(OSError):
                 await self._disk(self._reserve.make, rules.ballast(now.total_bytes), timeout=120.0)
-            now = rules.update_space(now, *await self._disk(self._reserve.look))
+            now = rules.update_space(now, *await self._disk(self._reserve.measure))
         if now.state == "ok" and before.state != "ok":
-            self._crumb = False
-        if now.state == "ok" and not self._crumb:
-            await self._disk(self._reserve.keep_crumb)
-            self._crumb = True
+            self._has_agent_reserve = False
+        if now.state == "ok" and not self._has_agent_reserve:
+            await self._disk(self._reserve.allocate_agent_reserve)
+            self._has_agent_reserve = True
         instance.volume.space = now
         self._stopped_since = (self._stopped_since or boottime()) if now.writes_stopped else 0
-        await self._tell(before, now)
+        await self._report(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
             await self._hand_over()
 
@@ -95,23 +95,23 @@ class DiskSpaceMonitor:
         found: T = self._stuck.result()
         return found
 
-    async def _tell(self, before: Space, now: Space) -> None:
+    async def _report(self, before: Space, now: Space) -> None:
         instance = self._instance
-        said = rules.advice(now, leads=instance.is_holder)
-        if said:
-            instance.report.warnings["volume"] = said
+        advice = rules.advice(now, leads=instance.is_holder)
+        if advice:
+            instance.report.warnings["volume"] = advice
         else:
             instance.report.warnings.pop("volume", None)
         if now.writes_stopped == before.writes_stopped and now.state == before.state:
             return
-        instance.nudge()  # the main loop applies the resulting settings
-        log.warning("disk space: %s", said or "the volume has enough free space again")
+        instance.wake_loop()  # the main loop applies the resulting settings
+        log.warning("disk space: %s", advice or "the volume has enough free space again")
         name = instance.env.instance
         # If the ballast was released in this poll, the volume no longer looks full, but writes are still stopped.
         if (now.state == "full" and before.state != "full") or (now.writes_stopped and not before.writes_stopped):
-            await self._notices.warn("VolumeFull", f"{name}: {said}")
+            await self._events.warn("VolumeFull", f"{name}: {advice}")
         elif before.writes_stopped and not now.writes_stopped:
-            await self._notices.tell("VolumeHasRoom", f"{name} accepts writes again: its volume has enough free space.")
+            await self._events.info("VolumeHasRoom", f"{name} accepts writes again: its volume has enough free space.")
 
     async def _hand_over(self) -> None:
         """Switch over to a voter with enough free space. If there is none, writes stay stopped here."""
@@ -121,38 +121,38 @@ class DiskSpaceMonitor:
             return
         if instance.primary.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_EVERY:
             return
-        if await self._passes():
+        if await self._recovers_by_itself():
             return
-        found = await asyncio.gather(*(self._room_of(v.instance) for v in lease.voters))
+        found = await asyncio.gather(*(self._space_of(v.instance) for v in lease.voters))
         to = rules.successor(dict(zip((v.instance for v in lease.voters), found, strict=True)))
         if to is None:
             return
         self._handed_over = boottime()
         try:
-            heir = await demotion.check_switchover_target(instance, to)
+            target = await demotion.check_switchover_target(instance, to)
             message = (
                 f"{instance.env.instance}: the volume is full; switching over to {to}, which has enough free space."
             )
             log.warning("%s", message)
-            await self._notices.warn("VolumeFull", message)
-            await demotion.switchover(instance, heir, writes_stopped=True)
+            await self._events.warn("VolumeFull", message)
+            await demotion.switchover(instance, target, writes_stopped=True)
         except MatriarchError as e:
             log.warning("switchover to %s failed: %s", to, e)
 
-    async def _passes(self) -> bool:
+    async def _recovers_by_itself(self) -> bool:
         """Return whether space will free itself when the temporary files of queries are deleted.
 
         The files are measured first, so that any deleted between the two measurements count as free space in the
         second.
         """
         temporary = await self._disk(_temporary, self._instance.server.paths.pgdata)
-        now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.look))
+        now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
         return rules.recovers_by_itself(now, temporary, (boottime() - self._stopped_since) / SECOND)
 
-    async def _room_of(self, other: str) -> Space | None:
+    async def _space_of(self, other: str) -> Space | None:
         try:
-            told = (await self._instance.peers.get(other, "/v1/status", timeout=2.0)).get("disk") or {}
-            return Space(int(told["total_bytes"]), int(told["free_bytes"]))
+            disk = (await self._instance.peers.get(other, "/v1/status", timeout=2.0)).get("disk") or {}
+            return Space(int(disk["total_bytes"]), int(disk["free_bytes"]))
         except (Unavailable, Refused, KeyError, ValueError):
             return None
 

@@ -21,24 +21,24 @@ BACKLOG = 2
 
 
 class OldTimelineCleanup:
-    """The clean-up. `keep` runs as a separate task."""
+    """The clean-up. `run` runs as a separate task."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._pause = EVERY
-        self._in_vain = 0
+        self._unremovable = 0
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Poll until cancelled. Log failures and retry with exponential back-off."""
         while True:
             try:
-                await self.look()
+                await self.poll()
             except (MatriarchError, OSError) as e:
                 log.warning("cannot clean up the WAL of old timelines: %s", e)
                 self._pause = min(2 * self._pause, LONGEST)
             await asyncio.sleep(self._pause)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Check the WAL of old timelines once, and run a checkpoint if there is too much.
 
         A checkpoint removes only segments that are so far behind it that nothing retains them, so a primary first
@@ -48,30 +48,30 @@ class OldTimelineCleanup:
         role, total = instance.server_role, instance.volume.space.total_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
             return
-        former = await instance.server.datadir.former_segments()
+        former = await instance.server.datadir.count_old_timeline_segments()
         if not should_drop_old_wal(former, total):
-            self._pause, self._in_vain = EVERY, 0
+            self._pause, self._unremovable = EVERY, 0
             return
-        if role == "primary" and former != self._in_vain:
-            await self._go_on()
+        if role == "primary" and former != self._unremovable:
+            await self._switch_segments()
         await instance.server.quorum.checkpoint()
-        left = await instance.server.datadir.former_segments()
+        left = await instance.server.datadir.count_old_timeline_segments()
         log.info("WAL of old timelines: %d segments before the checkpoint, %d after", former, left)
         # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
         # keep.
-        self._in_vain = 0 if left < former else left
+        self._unremovable = 0 if left < former else left
         self._pause = EVERY if left < former else min(2 * self._pause, LONGEST)
 
-    async def _go_on(self) -> None:
+    async def _switch_segments(self) -> None:
         """Switch segments, but only if that helps and invalidates no slot.
 
         Slot consumers and the archiver must be nearly caught up, and there must be enough free space.
         """
         instance = self._instance
         pending = int((instance.volume.archive or {}).get("pending") or 0)
-        needed = await instance.server.quorum.kept_bytes()
+        needed = await instance.server.quorum.retained_bytes()
         if instance.gate.state != "open" or pending > BACKLOG or instance.volume.space.free_bytes < 3 * needed:
             return
-        if not await instance.server.quorum.slots_are_near():
+        if not await instance.server.quorum.slots_are_caught_up():
             return
-        await instance.server.quorum.pass_kept_segments()
+        await instance.server.quorum.switch_past_retained_segments()

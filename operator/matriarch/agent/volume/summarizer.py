@@ -40,25 +40,25 @@ _DISABLED_WARNING = (
 
 
 class Summarizer:
-    """The summarizer's monitor. `keep` runs as a separate task."""
+    """The summarizer's monitor. `run` runs as a separate task."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._failed = False
-        self._rest = FIRST_REST
+        self._off_period = FIRST_REST
         self._until = 0  # boot time at which the summarizer is turned on again
         self._on_since = 0
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Poll until cancelled."""
         while True:
             try:
-                await self.look()
+                await self.poll()
             except (MatriarchError, OSError) as e:
                 log.info("WAL summarizer: %s", e)
             await asyncio.sleep(EVERY)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Turn the summarizer off if it has failed in two consecutive polls, and on again after the off period."""
         instance, now = self._instance, boottime()
         if self._until:
@@ -66,7 +66,7 @@ class Summarizer:
                 self._until, self._on_since, instance.settings.summarizer_enabled = 0, now, True
                 instance.report.warnings.pop(_DUTY, None)
                 log.info("the WAL summarizer is enabled again")
-                instance.nudge()
+                instance.wake_loop()
             else:
                 instance.report.warnings[_DUTY] = (
                     _DISABLED_WARNING  # set it again, because an exit of PostgreSQL clears the warnings
@@ -82,11 +82,11 @@ class Summarizer:
         if not (before and self._failed and instance.settings.summarizer_enabled):
             return
         again = self._on_since and now - self._on_since < CALM
-        self._rest = min(2 * self._rest, LONGEST_REST) if again else FIRST_REST
-        self._until, self._failed, instance.settings.summarizer_enabled = now + self._rest, False, False
+        self._off_period = min(2 * self._off_period, LONGEST_REST) if again else FIRST_REST
+        self._until, self._failed, instance.settings.summarizer_enabled = now + self._off_period, False, False
         instance.report.warnings[_DUTY] = _DISABLED_WARNING
-        log.warning("%s (for %d s)", _DISABLED_WARNING, self._rest // SECOND)
-        instance.nudge()
+        log.warning("%s (for %d s)", _DISABLED_WARNING, self._off_period // SECOND)
+        instance.wake_loop()
 
 
 async def disable_for_promotion(instance: Instance, promoting: ExitStack) -> None:
@@ -120,8 +120,8 @@ async def disable_for_shutdown(instance: Instance, names: str, stopping: ExitSta
             log.info("the WAL summarizer failed and would delay the shutdown: disabling it first")
             instance.settings.summarizer_enabled = False
             stopping.callback(_enable_again, instance)
-            await apply_config(instance, names, door="open" if instance.gate.state == "open" else "waits")
-        await instance.server.repair.summarizer_gone()
+            await apply_config(instance, names, gate="open" if instance.gate.state == "open" else "waits")
+        await instance.server.repair.wait_for_summarizer_exit()
     except (MatriarchError, OSError) as e:
         log.warning("WAL summarizer: %s", e)
 

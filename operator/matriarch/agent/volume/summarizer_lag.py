@@ -21,27 +21,27 @@ PAUSE = 300.0
 
 
 class SummarizerLag:
-    """The cached lag. `ask` returns bytes, or None if the summarizer is off, and raises Unavailable on a timeout."""
+    """The cached lag. `query` returns bytes, or None if the summarizer is off, and raises Unavailable on a timeout."""
 
-    def __init__(self, ask: Callable[[], Awaitable[int | None]], clock: Callable[[], float] = time.monotonic) -> None:
-        self._ask, self._clock = ask, clock
+    def __init__(self, query: Callable[[], Awaitable[int | None]], clock: Callable[[], float] = time.monotonic) -> None:
+        self._query, self._clock = query, clock
         self._next = clock()
         self._known: int | None = None
         self._silent = False
-        self._asking: asyncio.Task[None] | None = None
+        self._request_task: asyncio.Task[None] | None = None
 
     def behind(self) -> int | None:
         """Return the last known lag in bytes, or None. Start a refresh in the background if one is due."""
         now = self._clock()
-        if now >= self._next and (self._asking is None or self._asking.done()):
+        if now >= self._next and (self._request_task is None or self._request_task.done()):
             self._next = now + EVERY
-            self._asking = asyncio.create_task(self._look(), name="summaries")
+            self._request_task = asyncio.create_task(self._refresh(), name="summaries")
         return self._known
 
-    async def _look(self) -> None:
+    async def _refresh(self) -> None:
         """Refresh the value. Keep it after one failed query, so that a pending alert does not restart its timer."""
         try:
-            self._known = await self._ask()
+            self._known = await self._query()
         except MatriarchError:
             self._known = None if self._silent else self._known
             self._silent, self._next = True, self._clock() + PAUSE
@@ -50,6 +50,6 @@ class SummarizerLag:
 
     async def close(self) -> None:
         """Cancel the query in progress."""
-        if self._asking is not None:
-            self._asking.cancel()
-            await asyncio.gather(self._asking, return_exceptions=True)
+        if self._request_task is not None:
+            self._request_task.cancel()
+            await asyncio.gather(self._request_task, return_exceptions=True)

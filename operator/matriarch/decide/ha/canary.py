@@ -22,7 +22,7 @@ MOST_WAITING = 8
 """The maximum number of concurrent attempts. Each holds a connection."""
 
 
-AT_THE_DOOR = 2_000_000_000
+CLOSED_GATE_DELAY = 2_000_000_000
 """Nanoseconds after a start or promotion before the canary probes a primary that does not admit clients yet.
 
 The connection gate usually opens much earlier, and until then the probes would only compete with that work.
@@ -35,7 +35,7 @@ def is_watched(*, clients: bool, stopping: bool, primary_for: int) -> bool:
     `clients` means that the primary admits clients. It is also probed before that, because a hang at that stage would
     keep clients out forever. `stopping` means that a shutdown was requested.
     """
-    return clients or (not stopping and primary_for >= AT_THE_DOOR)
+    return clients or (not stopping and primary_for >= CLOSED_GATE_DELAY)
 
 
 @dataclass(frozen=True, slots=True)

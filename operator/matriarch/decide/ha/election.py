@@ -76,7 +76,7 @@ class LeaderLiveness:
         return max(self.granted_until or 0, self.started + T_FENCE)
 
     @property
-    def last_sign(self) -> int:
+    def last_heartbeat(self) -> int:
         """When the latest answered heartbeat arrived, or when this process began to listen."""
         return self.lease_until - T_FENCE
 
@@ -86,7 +86,7 @@ class LeaderLiveness:
 
         Safety does not depend on this time. It includes `since` only so that a new primary is not suspected at once.
         """
-        return max(self.last_sign, self.since) + SUSPECT
+        return max(self.last_heartbeat, self.since) + SUSPECT
 
     def evidence(self, lease: LeaseState) -> Evidence:
         if self.fenced >= lease.epoch > 0:
@@ -100,14 +100,14 @@ class LeaderLiveness:
 class Voter:
     """The state on which a voter bases its response: its latest Lease, its promise and its view of the primary.
 
-    `unable` is the reason why it cannot vote, and is empty if it can.
+    `blocker` is the reason why it cannot vote, and is empty if it can.
     """
 
     me: Member
     lease: LeaseState
     promised: int
-    sight: LeaderLiveness
-    unable: str = ""
+    liveness: LeaderLiveness
+    blocker: str = ""
     renewal_seen: int = 0  # when this process last saw the Lease's renew time change
 
 
@@ -128,22 +128,22 @@ def would_promise(voter: Voter, epoch: int) -> VoteResponse:
 
     This is checked for the pre-vote, which has no side effects, and again for the promise itself.
     """
-    lease, sight = voter.lease, voter.sight
+    lease, liveness = voter.lease, voter.liveness
     if lease.mode == "alone":
         return VoteResponse(yes=False, why=f"there are no elections in mode {lease.mode}")
     if voter.me not in lease.voters:
         return VoteResponse(yes=False, why=f"{voter.me} is not a voter in epoch {lease.epoch}")
-    if voter.unable:
-        return VoteResponse(yes=False, why=voter.unable)
+    if voter.blocker:
+        return VoteResponse(yes=False, why=voter.blocker)
     if epoch <= lease.epoch:
         return VoteResponse(yes=False, why=f"epoch {epoch} is not above {lease.epoch}")
     if epoch < voter.promised:
         return VoteResponse(yes=False, why=f"epoch {voter.promised} is already promised")
     if lease.mode == "async":
         return lease_is_over(voter)
-    if sight.evidence(lease) in ("fenced", "gone"):
+    if liveness.evidence(lease) in ("fenced", "gone"):
         return VoteResponse(yes=True)
-    left = sight.lease_until - sight.now
+    left = liveness.lease_until - liveness.now
     if left > 0:
         return VoteResponse(yes=False, why="the primary sent a heartbeat recently", wait=left)
     return VoteResponse(yes=True)
@@ -156,10 +156,10 @@ def lease_is_over(voter: Voter) -> VoteResponse:
     for the switchover, which loses nothing. Closed sockets are not accepted as evidence in this mode, because forging
     them would produce two primaries.
     """
-    lease, sight = voter.lease, voter.sight
-    if sight.evidence(lease) == "fenced" and lease.clean_stop is None:
+    lease, liveness = voter.lease, voter.liveness
+    if liveness.evidence(lease) == "fenced" and lease.clean_stop is None:
         return VoteResponse(yes=True)
-    left = voter.renewal_seen + ASYNC_LEASE - sight.now
+    left = voter.renewal_seen + ASYNC_LEASE - liveness.now
     if left > 0:
         return VoteResponse(yes=False, why="the Lease was renewed recently", wait=left)
     return VoteResponse(yes=True)
@@ -193,22 +193,24 @@ def may_start_election(candidate: Candidate) -> VoteResponse:
     It must suspect the primary. Where a single vote would win, the Lease must also confirm the failure as a second
     witness (L5).
     """
-    lease, sight = candidate.voter.lease, candidate.voter.sight
+    lease, liveness = candidate.voter.lease, candidate.voter.liveness
     if lease.mode == "async":
         return lease_is_over(candidate.voter)
-    evidence = sight.evidence(lease)
+    evidence = liveness.evidence(lease)
     if evidence == "fresh":
-        return VoteResponse(yes=False, why="the primary is sending heartbeats", wait=sight.suspected_at - sight.now)
+        return VoteResponse(
+            yes=False, why="the primary is sending heartbeats", wait=liveness.suspected_at - liveness.now
+        )
     if lease.election_quorum > 1 or evidence == "fenced":
         return VoteResponse(yes=True)
     if lease.no_voters and candidate.others_answering:
         return VoteResponse(yes=True)
-    until = max(sight.last_sign, candidate.voter.renewal_seen) + LEASE
-    if sight.now < until:
+    until = max(liveness.last_heartbeat, candidate.voter.renewal_seen) + LEASE
+    if liveness.now < until:
         return VoteResponse(
             yes=False,
             why="a single vote would win the election, and the Lease was renewed recently",
-            wait=until - sight.now,
+            wait=until - liveness.now,
         )
     return VoteResponse(yes=True)
 
@@ -235,12 +237,12 @@ def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
     yes = sum(r.yes for r in replies)
     answered = sum(r.yes or r.why is not None for r in replies)
     if answered < need:
-        told = [f"no quorum: {answered} of {need} voters answered"]
+        parts = [f"no quorum: {answered} of {need} voters answered"]
     else:
-        told = [f"no quorum: {yes} of {need} voters would promise"]
-    told += [f"{r.instance}: {r.why}" for r in replies if not r.yes and r.why is not None]
-    told += [f"{r.instance} {_seen(r.age)}" for r in replies if not r.yes and r.why is None]
-    return "; ".join(told)
+        parts = [f"no quorum: {yes} of {need} voters would promise"]
+    parts += [f"{r.instance}: {r.why}" for r in replies if not r.yes and r.why is not None]
+    parts += [f"{r.instance} {_seen(r.age)}" for r in replies if not r.yes and r.why is None]
+    return "; ".join(parts)
 
 
 def _seen(age: int | None) -> str:

@@ -100,7 +100,7 @@ class LeaseState:
     lineage: tuple[Switch, ...] = ()  # the history of the newest existing timeline, oldest first; see LINEAGE
     claimed: int = 1  # the highest timeline number ever claimed
     promoting: Promotion | None = None
-    heir: Member | None = None
+    switchover_target: Member | None = None
     clean_stop: CleanStop | None = None
     leaving: tuple[str, ...] = ()  # instances that the controller wants to remove
     no_voters: bool = False  # the primary's renewals report that no voter responds
@@ -146,11 +146,11 @@ class LeaseState:
 
     def names(self, member: Member) -> bool:
         """Return whether the Lease names `member`, which may then hold unique data and must not be deleted (I8)."""
-        return member == self.holder or member in self.voters or member == self.heir
+        return member == self.holder or member in self.voters or member == self.switchover_target
 
     def names_instance(self, instance: str) -> bool:
         """Return whether the Lease names any incarnation of `instance`."""
-        members = (*self.voters, *(m for m in (self.holder, self.heir) if m is not None))
+        members = (*self.voters, *(m for m in (self.holder, self.switchover_target) if m is not None))
         return any(m.instance == instance for m in members)
 
 
@@ -168,7 +168,7 @@ def is_older(state: LeaseState, than: LeaseState) -> bool:
 
 def quorum_fields(state: LeaseState) -> tuple[object, ...]:
     """Return the fields that determine which members may acknowledge commits and which may elect."""
-    return state.holder, state.mode, state.voters, state.k, state.heir
+    return state.holder, state.mode, state.voters, state.k, state.switchover_target
 
 
 def without_renewal_fields(state: LeaseState) -> LeaseState:

@@ -171,10 +171,10 @@ def complete_switchover(state: LeaseState, epoch: int, position: WalPosition, no
     No promises are needed, because the only member that could acknowledge commits has stopped for good and named the
     target.
     """
-    _require(state.heir is not None and state.clean_stop is not None, "no switchover target is set")
+    _require(state.switchover_target is not None and state.clean_stop is not None, "no switchover target is set")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
-    assert state.heir is not None
-    return _led_by(state, state.heir, epoch, position, nonce)
+    assert state.switchover_target is not None
+    return _led_by(state, state.switchover_target, epoch, position, nonce)
 
 
 def successors(state: LeaseState, winner: Member) -> tuple[Member, ...]:
@@ -196,7 +196,7 @@ def _led_by(state: LeaseState, winner: Member, epoch: int, position: WalPosition
         voters=voters if state.mode != "alone" else (),
         claimed=claim,
         promoting=Promotion(claim, position.timeline, position.lsn),
-        heir=None,
+        switchover_target=None,
         clean_stop=None,
         no_voters=False,
         wal=position if state.mode == "async" else None,
@@ -211,7 +211,9 @@ def reclaimed(state: LeaseState, promises: Iterable[int], nonce: str) -> LeaseSt
     """
     _require(state.holder is not None, "epoch 0 has no primary")
     epoch = max((state.epoch, *promises)) + 1
-    return replace(state, epoch=epoch, nonce=nonce, heir=None, clean_stop=None, no_voters=False, filling=None)
+    return replace(
+        state, epoch=epoch, nonce=nonce, switchover_target=None, clean_stop=None, no_voters=False, filling=None
+    )
 
 
 def set_voters(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) -> LeaseState:
@@ -225,7 +227,9 @@ def set_voters(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) 
     else:
         _require(1 <= k <= len(chosen), f"k = {k} is invalid for {len(chosen)} voters")
     wal = state.wal if mode == "async" else None
-    return replace(state, mode=mode, voters=chosen, k=k, heir=None, clean_stop=None, no_voters=False, wal=wal)
+    return replace(
+        state, mode=mode, voters=chosen, k=k, switchover_target=None, clean_stop=None, no_voters=False, wal=wal
+    )
 
 
 def newest_switches(line: Iterable[Switch]) -> tuple[Switch, ...]:
@@ -264,11 +268,11 @@ def claimed_again(state: LeaseState, holder: Member, position: WalPosition) -> L
     return replace(state, claimed=claim, promoting=Promotion(claim, position.timeline, position.lsn))
 
 
-def set_switchover_target(state: LeaseState, heir: Member, clean: CleanStop) -> LeaseState:
-    """Record that the primary stopped cleanly and hands over to `heir`, the switchover target."""
-    _require(heir in state.voters or state.mode == "alone", f"{heir} is not a voter")
+def set_switchover_target(state: LeaseState, target: Member, clean: CleanStop) -> LeaseState:
+    """Record that the primary stopped cleanly and hands over to `target`, the switchover target."""
+    _require(target in state.voters or state.mode == "alone", f"{target} is not a voter")
     _require(state.filling is None, "a restore is replacing the data")
-    return replace(state, heir=heir, clean_stop=clean)
+    return replace(state, switchover_target=target, clean_stop=clean)
 
 
 def set_leaving(state: LeaseState, leaving: Iterable[str]) -> LeaseState:

@@ -37,11 +37,11 @@ class LeaseUnrecoverable:
 
 def newest(instances: Iterable[Instance]) -> LeaseState | None:
     """Return the newest copy that any member reports, or None if no member has a copy above epoch 0."""
-    told = (i.agent.lease for i in instances if i.agent is not None)
+    copies = (i.agent.lease for i in instances if i.agent is not None)
     # Claimed timelines rank first. A Lease that was continued from an older copy can have a higher epoch, but has seen
     # fewer takeovers.
     return max(
-        (t for t in told if t is not None and t.epoch > 0),
+        (t for t in copies if t is not None and t.epoch > 0),
         key=lambda t: (t.claimed, t.epoch, t.revision),
         default=None,
     )
@@ -64,16 +64,16 @@ def recover_lease(lease: LeaseState | None, instances: Sequence[Instance]) -> Re
         return LeaseUnrecoverable(
             f"{forked.name} has a conflicting copy of the same age, which needs manual intervention"
         )
-    sitting = next((i for i in instances if _leads(i, known)), None)
+    primary = next((i for i in instances if _leads(i, known)), None)
     why = _unconfirmed(known, instances)
-    if sitting is not None and not why:
-        return RecoveredLease(_again(known, lease, instances), sitting.name)
+    if primary is not None and not why:
+        return RecoveredLease(_again(known, lease, instances), primary.name)
     missing = _missing(known, instances)
     if not missing:
         source = next(i.name for i in instances if i.agent is not None and i.agent.lease == known)
         return RecoveredLease(_again(known, lease, instances), source)
-    if sitting is not None:
-        return LeaseUnrecoverable(f"{sitting.name} is still primary, but {why}")
+    if primary is not None:
+        return LeaseUnrecoverable(f"{primary.name} is still primary, but {why}")
     return LeaseUnrecoverable(
         f"there is no primary, and an unreachable member may have a newer copy: {_silent(missing)}"
     )
@@ -113,18 +113,18 @@ def _missing(known: LeaseState, instances: Sequence[Instance]) -> list[str]:
     """
     assert known.holder is not None
     named = {m.instance for m in (known.holder, *known.voters)}
-    told = {i.name for i in instances if i.agent is not None and i.agent.lease is not None}
+    reported = {i.name for i in instances if i.agent is not None and i.agent.lease is not None}
     # An instance that was never cloned has no incarnation and no copy to report.
     new = {i.name for i in instances if i.agent is not None and not i.agent.incarnation}
-    return sorted((named | {i.name for i in instances if i.claim is not None}) - told - (new - named))
+    return sorted((named | {i.name for i in instances if i.claim is not None}) - reported - (new - named))
 
 
 def _differs(i: Instance, known: LeaseState) -> bool:
     """Return whether the instance has an equally new copy with another holder, voters or k: a second history."""
-    told = i.agent.lease if i.agent is not None else None
-    if told is None or is_older(told, known) or not told.revision:
+    copy = i.agent.lease if i.agent is not None else None
+    if copy is None or is_older(copy, known) or not copy.revision:
         return False
-    return (told.holder, told.voters, told.k) != (known.holder, known.voters, known.k)
+    return (copy.holder, copy.voters, copy.k) != (known.holder, known.voters, known.k)
 
 
 def _again(known: LeaseState, found: LeaseState | None, instances: Sequence[Instance]) -> LeaseState:

@@ -66,18 +66,20 @@ class RoleFacts:
     fenced: int = 0
     single: bool = False  # the spec lists only this instance
     now: int = 0
-    gives_way: bool = False  # PostgreSQL has been down for long, and other members get a chance to be elected
+    yields_leadership: bool = False  # PostgreSQL has been down for long, and other members get a chance to be elected
     outdated: str = ""  # why the local data is older than what was acknowledged (`stale_volume.py`)
     claiming: bool = False  # this agent's compare-and-swap to a higher epoch is in flight
     epoch_seen: int = 0  # when the Lease's epoch was first seen
     quiet_since: int = 0  # when this agent started, or reported "fenced"
-    told_since: int = 0  # since when this agent has had the Lease from a responsive API server
-    heard: int = 0  # voters heard from since `told_since`; if there are no voters, any peers
-    api_away: bool = False  # the API server does not respond
+    lease_known_since: int = 0  # since when this agent has had the Lease from a responsive API server
+    heard: int = 0  # voters heard from since `lease_known_since`; if there are no voters, any peers
+    api_unavailable: bool = False  # the API server does not respond
     settled: bool = False  # no change of voters that this agent or an earlier one sent can still take effect
     following: int = 0  # voters that just answered a heartbeat of this epoch and promised no higher one
-    filled_by: str = ""  # UID of the Restore whose marker is in the data; read only while the Lease has a hold
-    beside: tuple[str, ...] = ()  # UIDs of the Restores whose complete data is staged next to this instance's data
+    current_restore: str = ""  # UID of the Restore whose marker is in the data; read only while the Lease has a hold
+    staged_restores: tuple[
+        str, ...
+    ] = ()  # UIDs of the Restores whose complete data is staged next to this instance's data
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +181,7 @@ def _without_lease(f: RoleFacts) -> Step:
 def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
     if lease.bootstrap != f.instance:
         return Step("wait", f"{lease.bootstrap} is initializing the cluster")
-    if lease.filling is not None and (not lease.filling.done or f.filled_by != lease.filling.restore):
+    if lease.filling is not None and (not lease.filling.done or f.current_restore != lease.filling.restore):
         # Wait even if the volume is empty or has other data. An empty database in place of the restored one would look
         # like a success.
         return Step("wait", f"Restore {lease.filling.restore} has not restored its data to this volume yet")
@@ -198,13 +200,13 @@ def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
         return Step("wait", f"Restore {filling.restore} is preparing new data; the current data is kept")
     if lease.bootstrap != f.instance:
         return Step("wait", f"{lease.bootstrap} starts first, on the data from Restore {filling.restore}")
-    if f.filled_by == filling.restore:
+    if f.current_restore == filling.restore:
         if f.data == "primary":
             return Step("record-bootstrap", "the restored data exists but is not recorded in the Lease yet")
         return Step(
             "wait", f"the data from Restore {filling.restore} is in state {f.data} and needs manual intervention"
         )
-    if filling.restore not in f.beside:
+    if filling.restore not in f.staged_restores:
         return Step("wait", f"the data from Restore {filling.restore} is missing from this volume")
     if not f.lease_fresh:
         return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
@@ -228,7 +230,9 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
     # A single instance may start from its own copy of the Lease, with two exceptions. After "fenced", a demotion may
     # have been recorded since the copy was written. If a Restore staged other data, only the real Lease shows which
     # data is authoritative.
-    own_copy = f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.beside
+    own_copy = (
+        f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.staged_restores
+    )
     if not f.lease_fresh and not own_copy:
         return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if f.server == "starting":
@@ -250,21 +254,21 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
                 "the API server is unavailable, and enough voters follow this instance to rule out another primary",
             )
         known = f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch
-        grace = SWITCHOVER_GRACE if lease.heir is not None else ELECTION_GRACE if known else LISTEN
+        grace = SWITCHOVER_GRACE if lease.switchover_target is not None else ELECTION_GRACE if known else LISTEN
         waited = f.now - f.quiet_since
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
             return Step("wait", "an election may be under way", grace - waited)
-        deaf = f.authority == 0 and f.heard < max(lease.k, 1)
+        too_few_heard = f.authority == 0 and f.heard < max(lease.k, 1)
         # Mode `alone` needs no wait. The copy on the volume is then newer than any Lease from before another member
         # could be elected, so a restored Lease would be recognized.
         if (
             f.server != "primary"
             and lease.mode != "alone"
-            and deaf
-            and (left := max(f.quiet_since, f.told_since) + UNHEARD - f.now) > 0
+            and too_few_heard
+            and (left := max(f.quiet_since, f.lease_known_since) + UNHEARD - f.now) > 0
         ):
             return Step("wait", "too few peers have answered to rule out an election", min(left, RETRY_DELAY))
-        if f.server != "primary" and f.gives_way:
+        if f.server != "primary" and f.yields_leadership:
             return Step("wait", "PostgreSQL has failed to start for too long; another instance may be elected now")
         return Step("reclaim", "the Lease names this incarnation")
     if max(f.promise_heard, f.promised) > lease.epoch:
@@ -306,7 +310,13 @@ def _goes_on(f: RoleFacts, lease: LeaseState) -> bool:
     This check is not what prevents two writers. The connection gate does that, because it opens only after k voters
     have flushed WAL written since the restart (`docs/decisions/crash-without-the-api-server.md`).
     """
-    if not f.api_away or f.server != "stopped" or f.data != "primary" or _is_unfinished(f, lease) or f.beside:
+    if (
+        not f.api_unavailable
+        or f.server != "stopped"
+        or f.data != "primary"
+        or _is_unfinished(f, lease)
+        or f.staged_restores
+    ):
         return False
     if not f.settled or f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch:
         return False
@@ -330,7 +340,7 @@ def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
         return Step("start-standby", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if f.server == "starting":
         return Step("follow", "recovery has not reached a consistent state yet")
-    if f.me is not None and f.me == lease.heir:
+    if f.me is not None and f.me == lease.switchover_target:
         return Step("inherit", f"{holder.instance} stopped cleanly and named this instance as switchover target")
     return Step("follow")
 

@@ -19,13 +19,13 @@ from matriarch.decide.ha.lease import LeaseState
 class VolumeFacts:
     """The state of the Lease holder's volume.
 
-    `timeline` is the newest timeline in the control file. `reaches` is whether the local WAL extends to `lease.wal`,
-    which the primary had flushed when it last renewed the Lease.
+    `timeline` is the newest timeline in the control file. `has_lease_wal` is whether the local WAL extends to
+    `lease.wal`, which the primary had flushed when it last renewed the Lease.
     """
 
     lease: LeaseState
     timeline: int
-    reaches: bool
+    has_lease_wal: bool
 
 
 def check_applies(lease: LeaseState) -> bool:
@@ -44,7 +44,7 @@ def stale_reason(f: VolumeFacts) -> str:
     if f.timeline < lease.timeline:
         return _said(f"it is on timeline {f.timeline}, but was on {lease.timeline}")
     # A position on an earlier timeline proves nothing, because the end of that timeline may legitimately be gone.
-    if lease.wal is None or lease.wal.timeline < f.timeline or f.reaches:
+    if lease.wal is None or lease.wal.timeline < f.timeline or f.has_lease_wal:
         return ""
     return _said(f"its WAL had reached {lease.wal}, but now ends earlier")
 

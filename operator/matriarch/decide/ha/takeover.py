@@ -39,7 +39,7 @@ class TakeoverFacts:
     """What the named instance knows when it decides on the request.
 
     `epoch` comes from the request. `silent` is the number of nanoseconds since this instance saw a sign of life from
-    the primary. `unable` is why this instance could not lead, and is empty if it can.
+    the primary. `blocker` is why this instance could not lead, and is empty if it can.
     """
 
     epoch: int
@@ -48,7 +48,7 @@ class TakeoverFacts:
     position: WalPosition
     silent: int
     others: Sequence[OtherInstance] = ()
-    unable: str = ""
+    blocker: str = ""
     outdated: bool = False  # this instance holds the Lease, and its volume was rolled back
 
 
@@ -61,8 +61,8 @@ def refusal(f: TakeoverFacts) -> str:
         return "this is a replica cluster: promote it through spec.replica"
     if lease.holder == f.me and not f.outdated:
         return f"{f.me.instance} is already the primary"
-    if f.unable:
-        return f"{f.unable}: wait until it runs as a replica"
+    if f.blocker:
+        return f"{f.blocker}: wait until it runs as a replica"
     return ("" if lease.holder == f.me else _alive(f, lease.holder)) or _better(f)
 
 

@@ -138,7 +138,7 @@ class LeaseSnapshot:
             state.k,
             state.claimed,
             tuple(s.timeline for s in state.lineage),
-            str(state.heir or ""),
+            str(state.switchover_target or ""),
             state.system_identifier,
             state.revision,
             state.loss.epoch if state.loss is not None and state.loss.forced else 0,

@@ -17,7 +17,7 @@ from matriarch.decide.ha.lease import LeaseState, Mode
 from matriarch.decide.ha.lease_changes import successors
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.standby_names import NOBODY, render_names
+from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
 
 REMOVE_AFTER = 10_000_000_000
 """A voter that has not streamed for this long is removed, so that an election needs fewer votes."""
@@ -76,47 +76,48 @@ determines the fencing rule during a change.
 
 
 def next_change(
-    lease: LeaseState, wish: DesiredQuorum, streams: Sequence[Stream], away: dict[Member, int]
+    lease: LeaseState, desired: DesiredQuorum, streams: Sequence[Stream], absent_for: dict[Member, int]
 ) -> VoterChange | None:
     """Return the next change of voters, or None if none is due.
 
-    `away` maps each voter to the nanoseconds for which it has not streamed. A value of 0 or no entry means it streams.
+    `absent_for` maps each voter to the nanoseconds for which it has not streamed. A value of 0 or no entry means it
+    streams.
     """
-    wanted = set(wish.instances) - set(lease.leaving) - set(wish.nonvoting)
+    wanted = set(desired.instances) - set(lease.leaving) - set(desired.nonvoting)
     # A member joins the voters only with less than one segment of lag, so that adding it delays no commit for long.
     ready = sorted(
         s.member for s in streams if s.streaming and s.lag_bytes < SEGMENT_SIZE and s.member.instance in wanted
     )
     streaming = {s.member for s in streams if s.streaming}
-    if lease.holder is not None and lease.holder.instance not in wanted and not wish.asynchronous:
+    if lease.holder is not None and lease.holder.instance not in wanted and not desired.asynchronous:
         # The primary must hand over before it is removed, and only a voter can take over. It needs one even if a single
         # instance is to remain.
-        wish = replace(wish, number=max(1, wish.number))
-    if wish.asynchronous and lease.mode != "async":
+        desired = replace(desired, number=max(1, desired.number))
+    if desired.asynchronous and lease.mode != "async":
         # Leave mode `quorum` even if no replica is ready, because this change is then what unblocks writes.
         candidates = tuple(ready) or lease.voters
         return VoterChange("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
-    if lease.mode != "quorum" and not wish.asynchronous and (k := _within_reach(wish, len(ready))):
+    if lease.mode != "quorum" and not desired.asynchronous and (k := _within_reach(desired, len(ready))):
         return VoterChange("to-quorum", "quorum", tuple(ready), k, "enough standbys are streaming")
     if lease.mode == "async":
-        return _next_of_async(lease, wish, wanted, streams, away)
+        return _next_of_async(lease, desired, wanted, streams, absent_for)
     if lease.mode == "alone":
         return None
-    if wish.number == 0:
+    if desired.number == 0:
         return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
-    if lease.k > wish.number:
-        return VoterChange("lower-k", "quorum", lease.voters, wish.number, f"number is {wish.number}")
-    for gone, why in _removable(lease, wanted, streaming, away):
+    if lease.k > desired.number:
+        return VoterChange("lower-k", "quorum", lease.voters, desired.number, f"number is {desired.number}")
+    for gone, why in _removable(lease, wanted, streaming, absent_for):
         rest = tuple(v for v in lease.voters if v != gone)
         if sum(v in streaming for v in rest) >= lease.k:
             return VoterChange("remove", "quorum", rest, lease.k, why)
     if fresh := [m for m in ready if m not in lease.voters]:
         voters = tuple(sorted((*lease.voters, fresh[0])))
         return VoterChange("add", "quorum", voters, lease.k, f"{fresh[0].instance} is streaming")
-    if lease.k < (k := _within_reach(wish, sum(v in streaming for v in lease.voters))):
-        return VoterChange("raise-k", "quorum", lease.voters, k, f"number is {wish.number}")
-    left = sum(away.get(v, 0) < DEGRADE_AFTER for v in lease.voters)
-    if wish.required or left >= lease.k:
+    if lease.k < (k := _within_reach(desired, sum(v in streaming for v in lease.voters))):
+        return VoterChange("raise-k", "quorum", lease.voters, k, f"number is {desired.number}")
+    left = sum(absent_for.get(v, 0) < DEGRADE_AFTER for v in lease.voters)
+    if desired.required or left >= lease.k:
         return None
     if not left:
         return VoterChange("to-alone", "alone", (), 0, "no voter answers, and durability is preferred")
@@ -127,13 +128,17 @@ def next_change(
     return None
 
 
-def _within_reach(wish: DesiredQuorum, there: int) -> int:
-    """Return the k that `there` streaming replicas allow, or 0 if they are too few."""
-    return min(wish.number, there) if there >= wish.number or not wish.required else 0
+def _within_reach(desired: DesiredQuorum, available: int) -> int:
+    """Return the k that `available` streaming replicas allow, or 0 if they are too few."""
+    return min(desired.number, available) if available >= desired.number or not desired.required else 0
 
 
 def _next_of_async(
-    lease: LeaseState, wish: DesiredQuorum, wanted: set[str], streams: Sequence[Stream], away: dict[Member, int]
+    lease: LeaseState,
+    desired: DesiredQuorum,
+    wanted: set[str],
+    streams: Sequence[Stream],
+    absent_for: dict[Member, int],
 ) -> VoterChange | None:
     """Return the next change to the failover candidates in mode `async`.
 
@@ -141,13 +146,13 @@ def _next_of_async(
     that is leaving the cluster stays listed until another one streams.
     """
     assert lease.holder is not None
-    if wish.number == 0 and not wish.asynchronous:
+    if desired.number == 0 and not desired.asynchronous:
         return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
     near = {s.member for s in streams if s.streaming and s.lag_bytes <= MAX_ASYNC_LAG}
     # Joining requires half the limit, so that a replica near the limit does not flap.
     caught_up = (s.member for s in streams if s.streaming and s.lag_bytes <= MAX_ASYNC_LAG // 2)
     fresh = sorted(m for m in caught_up if m.instance in wanted and m not in lease.voters)
-    removable = next(_removable(lease, wanted, {s.member for s in streams if s.streaming}, away), None)
+    removable = next(_removable(lease, wanted, {s.member for s in streams if s.streaming}, absent_for), None)
     if removable is None:
         far = next((s for s in streams if s.streaming and s.member in lease.voters and s.member not in near), None)
         removable = (far.member, f"{far.member.instance} is {far.lag_bytes >> 20} MiB behind") if far else None
@@ -167,7 +172,7 @@ def _next_of_async(
 
 
 def _removable(
-    lease: LeaseState, wanted: set[str], streaming: set[Member], away: dict[Member, int]
+    lease: LeaseState, wanted: set[str], streaming: set[Member], absent_for: dict[Member, int]
 ) -> Iterator[tuple[Member, str]]:
     """Yield the voters that may be removed, each with its reason, in order of precedence.
 
@@ -180,11 +185,11 @@ def _removable(
         if v not in streaming and any(s.instance == v.instance for s in streaming):
             yield v, f"{v.instance} has a new volume"
     for v in lease.voters:
-        if v not in streaming and away.get(v, 0) >= REMOVE_AFTER:
+        if v not in streaming and absent_for.get(v, 0) >= REMOVE_AFTER:
             yield v, f"{v.instance} has not streamed for {REMOVE_AFTER // 1_000_000_000} s"
 
 
-def standby_names(lease: LeaseState, wish: DesiredQuorum) -> str:
+def standby_names(lease: LeaseState, desired: DesiredQuorum) -> str:
     """Return the primary's `synchronous_standby_names` for the current Lease.
 
     The value is never empty in mode `quorum`, nor with `required` before clients were first admitted (I5). It is empty
@@ -193,8 +198,8 @@ def standby_names(lease: LeaseState, wish: DesiredQuorum) -> str:
     """
     if lease.mode == "quorum":
         return render_names(lease.k, map(str, lease.voters))
-    if lease.mode == "alone" and wish.number and wish.required and not lease.opened:
-        return NOBODY
+    if lease.mode == "alone" and desired.number and desired.required and not lease.opened:
+        return UNSATISFIABLE
     return ""
 
 
@@ -209,5 +214,5 @@ def names_if_elected(lease: LeaseState, me: Member) -> str:
     removing names does no harm (S5).
     """
     if lease.mode != "quorum" or me not in lease.voters or lease.holder is None:
-        return NOBODY
+        return UNSATISFIABLE
     return render_names(lease.k, map(str, successors(lease, me)))

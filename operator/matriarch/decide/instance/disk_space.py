@@ -96,7 +96,7 @@ def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
     return space.state == "full" and (ended or (leads and space.free_bytes < SEGMENT_SIZE))
 
 
-def should_receive_wal(took: bool, space: Space) -> bool:
+def should_receive_wal(was_receiving: bool, space: Space) -> bool:
     """Return whether a standby should keep receiving WAL.
 
     Without space for a segment it would crash, and could then not even vote. The threshold is lower than the one at
@@ -104,7 +104,7 @@ def should_receive_wal(took: bool, space: Space) -> bool:
     """
     if not space.total_bytes:
         return True
-    return space.free_bytes >= (SEGMENT_SIZE if took else full_below(space.total_bytes))
+    return space.free_bytes >= (SEGMENT_SIZE if was_receiving else full_below(space.total_bytes))
 
 
 def should_recreate_ballast(space: Space) -> bool:

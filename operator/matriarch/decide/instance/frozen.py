@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 SECOND = 1_000_000_000
 
-KNOCK_EVERY = 5 * SECOND
+PROBE_EVERY = 5 * SECOND
 FROZEN_AFTER = 5 * SECOND
 """Longer than the limit for a primary (`canary.DEADLINE`), because no client waits for commits on a standby."""
 LONGEST_GAP = 2 * SECOND
@@ -31,24 +31,25 @@ A replica reports every three seconds, and less often while it waits for Postgre
 class ProbeAttempt:
     """A probe connection that is waiting for the postmaster. Timestamps are boot-time nanoseconds.
 
-    `turns` identifies the postmaster process and how often it had been scheduled before. It has not run since `since`.
+    `context_switches` identifies the postmaster process and how often it had been scheduled before. It has not run
+    since `since`.
     """
 
-    turns: tuple[int, int]
+    context_switches: tuple[int, int]
     since: int
     seen: int
 
 
-def update_probe(knock: ProbeAttempt, turns: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
+def update_probe(attempt: ProbeAttempt, context_switches: tuple[int, int] | None, now: int) -> ProbeAttempt | None:
     """Return the probe's state after another poll, or None if the postmaster has run.
 
-    `turns` is also None while the postmaster is only waiting for a CPU.
+    `context_switches` is also None while the postmaster is only waiting for a CPU.
     """
-    if turns != knock.turns:
+    if context_switches != attempt.context_switches:
         return None
-    return replace(knock, seen=now, since=knock.since + max(0, now - knock.seen - LONGEST_GAP))
+    return replace(attempt, seen=now, since=attempt.since + max(0, now - attempt.seen - LONGEST_GAP))
 
 
-def frozen_since(knock: ProbeAttempt | None) -> int:
+def frozen_since(attempt: ProbeAttempt | None) -> int:
     """Return when the postmaster froze, or 0 if it is not frozen."""
-    return knock.since if knock is not None and knock.seen - knock.since >= FROZEN_AFTER else 0
+    return attempt.since if attempt is not None and attempt.seen - attempt.since >= FROZEN_AFTER else 0

@@ -46,13 +46,13 @@ class RelayStatus:
 class RelayObservation:
     """One poll by a cascading replica.
 
-    `told` is the relay's status, or None while it does not answer. `lsn` is where the local WAL ended before the relay
-    was asked. Timestamps are boot-time nanoseconds, and 0 if the condition does not hold.
+    `status` is the relay's status, or None while it does not answer. `lsn` is where the local WAL ended before the
+    relay was asked. Timestamps are boot-time nanoseconds, and 0 if the condition does not hold.
     """
 
     now: int
     lease: LeaseState
-    told: RelayStatus | None
+    status: RelayStatus | None
     lsn: int
     runs: bool = True  # the replica already follows an upstream; one that has just started begins at the primary
     votes: bool = False  # commits may still wait for this replica, so the primary must see its stream
@@ -68,8 +68,8 @@ class RelayState:
     relay: Member | None = None
     seen: Member | None = None  # the relay that `since` refers to
     since: int = 0  # when the relay became healthy or, while it is in use, when the replica moved to it
-    ill_since: int = 0
-    left: int = 0  # the number of recent departures from the relay
+    unhealthy_since: int = 0
+    departures: int = 0  # the number of recent departures from the relay
     why: str = ""  # why the relay is not used, worded to follow its name; empty while it is healthy
 
 
@@ -87,48 +87,50 @@ def choose_relay(wanted: str, own: str, lease: LeaseState, before: str) -> str:
     return voters[int(own.rpartition("-")[2]) % len(voters)]  # spread the replicas over the relays
 
 
-def update_relay_state(way: RelayState, look: RelayObservation) -> RelayState:
+def update_relay_state(state: RelayState, observation: RelayObservation) -> RelayState:
     """Return the relay state after one poll."""
-    lease, told, now = look.lease, look.told, look.now
-    if way.holder != lease.holder or lease.mode == "follow" or look.votes or not look.runs:
-        way = RelayState(lease.holder, left=way.left)
-    if told is not None and told.epoch > lease.epoch:
-        return way  # this replica's Lease is out of date
-    if told is not None and way.seen != told.member:
-        way = replace(way, relay=None, seen=told.member, since=0, ill_since=0)
-    if why := _unfit(look):
-        ill_since = way.ill_since or now
-        if way.relay is None:
-            return replace(way, since=0, ill_since=ill_since, why=why)
-        return _left(way, why) if now - ill_since >= PATIENCE else replace(way, ill_since=ill_since)
-    way = replace(way, since=way.since or now, ill_since=0, why="")
-    if way.relay is not None:
-        if _longer(now, look.silent_since, PATIENCE) or _longer(now, look.still_since, STILL_FOR):
-            return _left(way, "forwards no WAL")
-        return replace(way, left=0) if now - way.since >= CALM_FOR else way
-    if now - way.since < min(WELL_FOR << min(way.left, 10), LONGEST):
-        return way
-    return replace(way, relay=way.seen, since=now)
+    lease, status, now = observation.lease, observation.status, observation.now
+    if state.holder != lease.holder or lease.mode == "follow" or observation.votes or not observation.runs:
+        state = RelayState(lease.holder, departures=state.departures)
+    if status is not None and status.epoch > lease.epoch:
+        return state  # this replica's Lease is out of date
+    if status is not None and state.seen != status.member:
+        state = replace(state, relay=None, seen=status.member, since=0, unhealthy_since=0)
+    if why := _unfit(observation):
+        unhealthy_since = state.unhealthy_since or now
+        if state.relay is None:
+            return replace(state, since=0, unhealthy_since=unhealthy_since, why=why)
+        return (
+            _left(state, why) if now - unhealthy_since >= PATIENCE else replace(state, unhealthy_since=unhealthy_since)
+        )
+    state = replace(state, since=state.since or now, unhealthy_since=0, why="")
+    if state.relay is not None:
+        if _longer(now, observation.silent_since, PATIENCE) or _longer(now, observation.still_since, STILL_FOR):
+            return _left(state, "forwards no WAL")
+        return replace(state, departures=0) if now - state.since >= CALM_FOR else state
+    if now - state.since < min(WELL_FOR << min(state.departures, 10), LONGEST):
+        return state
+    return replace(state, relay=state.seen, since=now)
 
 
-def _unfit(look: RelayObservation) -> str:
+def _unfit(observation: RelayObservation) -> str:
     """Return why the relay must not be used, or an empty string if it may."""
-    holder, told = look.lease.holder, look.told
-    if holder is None or look.lease.mode == "follow":
+    holder, status = observation.lease.holder, observation.status
+    if holder is None or observation.lease.mode == "follow":
         return "is not needed in a replica cluster"
-    if told is None:
+    if status is None:
         return "does not answer"
-    if told.member.instance == holder.instance:
+    if status.member.instance == holder.instance:
         return "is the primary"
-    if told.epoch < look.lease.epoch or told.upstream != holder.instance:
+    if status.epoch < observation.lease.epoch or status.upstream != holder.instance:
         return f"does not stream from {holder.instance}"
-    if told.lsn + SEGMENT_SIZE <= look.lsn:
+    if status.lsn + SEGMENT_SIZE <= observation.lsn:
         return "has less WAL than this replica"
     return ""
 
 
-def _left(way: RelayState, why: str) -> RelayState:
-    return replace(way, relay=None, since=0, ill_since=0, left=way.left + 1, why=why)
+def _left(state: RelayState, why: str) -> RelayState:
+    return replace(state, relay=None, since=0, unhealthy_since=0, departures=state.departures + 1, why=why)
 
 
 def _longer(now: int, since: int, limit: int) -> bool:
@@ -143,13 +145,13 @@ class Cascading:
     timeline: int
     upstream: str
     lsn: int
-    lets_in: bool
+    accepts_clients: bool
 
 
-def follows(told: Cascading, *, epoch: int, timeline: int, through: Collection[str]) -> bool:
+def follows(status: Cascading, *, epoch: int, timeline: int, through: Collection[str]) -> bool:
     """Return whether the reporting replica gets this primary's WAL, directly or through a streaming standby.
 
     `through` names the primary and those standbys. The replica must have WAL of the current timeline, which proves that
     it shows no data from a diverged history.
     """
-    return (told.epoch, told.timeline) == (epoch, timeline) and told.upstream in through
+    return (status.epoch, status.timeline) == (epoch, timeline) and status.upstream in through

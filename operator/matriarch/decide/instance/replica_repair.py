@@ -18,7 +18,7 @@ from matriarch.decide.instance.disk_space import Space
 
 SECOND = 1_000_000_000
 
-Ailment = Literal[
+Fault = Literal[
     "VolumeFull",
     "DataUnreadable",
     "SettingsFail",
@@ -34,7 +34,7 @@ Ailment = Literal[
     "ReplayStuck",
 ]
 
-Remedy = Literal[
+Repair = Literal[
     "wait",
     "carry-on",
     "attach",
@@ -47,7 +47,7 @@ Remedy = Literal[
     "clone",
 ]
 
-LADDERS: dict[Ailment, tuple[Remedy, ...]] = {
+LADDERS: dict[Fault, tuple[Repair, ...]] = {
     "VolumeFull": ("free-space",),  # a clone would not fit either; only free space helps
     "DataUnreadable": ("clone",),
     "SettingsFail": (),  # a clone would not start with these settings either
@@ -63,7 +63,7 @@ LADDERS: dict[Ailment, tuple[Remedy, ...]] = {
     "ReplayStuck": ("end-readers", "restart", "clone"),
 }
 
-TIMES: dict[Remedy, float] = {
+TIMES: dict[Repair, float] = {
     "wait": 0.0,
     "carry-on": 10.0,
     "attach": 15.0,
@@ -138,7 +138,7 @@ class StandbyObservation:
     """One poll of a standby.
 
     Timestamps are 0 if the condition does not hold. `source` is None while the primary does not answer.
-    `reader_patience` is max_standby_streaming_delay in nanoseconds, or None if unlimited. `k` applies only to a
+    `max_replay_delay` is max_standby_streaming_delay in nanoseconds, or None if unlimited. `k` applies only to a
     `voter`.
 
     `held` means that a user paused replay on a delayed replica. Data that a mistake destroyed may exist only there, and
@@ -148,26 +148,28 @@ class StandbyObservation:
 
     now: int
     server: Literal["stopped", "starting", "standby"]
-    ends: tuple[int, ...] = ()
+    crashes: tuple[int, ...] = ()
     changed: tuple[str, ...] = ()  # settings of the last start with which PostgreSQL has never accepted connections
     unreadable_since: int = 0
     start_still_since: int = 0
-    start_sleeps_since: int = 0  # the startup process neither computes nor reads, so it is waiting for WAL
+    awaits_wal_since: int = 0  # the startup process neither computes nor reads, so it is waiting for WAL
     wanted_lsn: int = 0  # the start of the WAL segment that it is waiting for
     no_stream_since: int = 0
     receiver_still_since: int = 0  # no WAL arrives although the primary has more
     paused_since: int = 0  # replay is paused, and not `held`
     held: bool = False
-    lacks: tuple[str, ...] = ()  # settings that are higher on the primary, which pauses replay until a restart
+    settings_below_primary: tuple[
+        str, ...
+    ] = ()  # settings that are higher on the primary, which pauses replay until a restart
     replay_still_since: int = 0  # nothing is replayed although more WAL is available
-    reader_patience: int | None = 30 * SECOND
+    max_replay_delay: int | None = 30 * SECOND
     received_lsn: int = 0
     rewind_failed: bool = False
     frozen_since: int = 0  # PostgreSQL accepts no connections; see `frozen.py`
-    receives: bool = False  # the server is still starting, but already streams and acknowledges
+    has_wal_receiver: bool = False  # the server is still starting, but already streams and acknowledges
     waits: bool = False  # its WAL has diverged from the primary's, and it must not be rewound yet (S3)
     voter: bool = False
-    rest: int = 0  # the number of other voters
+    other_voters: int = 0  # the number of other voters
     k: int = 0
     source: PrimaryReport | None = None
     space: Space = _UNSEEN
@@ -175,7 +177,11 @@ class StandbyObservation:
     @property
     def needed(self) -> bool:
         """Whether commits depend on this standby, in which case no repair may take it down for long."""
-        streams = self.receives if self.server == "starting" else self.server == "standby" and not self.no_stream_since
+        streams = (
+            self.has_wal_receiver
+            if self.server == "starting"
+            else self.server == "standby" and not self.no_stream_since
+        )
         return self.voter and streams and (self.source is None or self.source.others < self.k)
 
 
@@ -183,7 +189,7 @@ class StandbyObservation:
 class Diagnosis:
     """A fault, with a one-sentence explanation for users in `why`."""
 
-    ailment: Ailment
+    fault: Fault
     why: str
 
 
@@ -191,8 +197,8 @@ class Diagnosis:
 class RepairHistory:
     """The repairs tried so far. `clones` holds the end times of re-clones, and `failed` counts failures in a row."""
 
-    ailment: Ailment | None = None
-    tried: tuple[Remedy, ...] = ()
+    ailment: Fault | None = None
+    tried: tuple[Repair, ...] = ()
     tried_at: float = 0.0
     well_since: float = 0.0
     clones: tuple[float, ...] = ()
@@ -206,8 +212,8 @@ _REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has diverged from the primar
 
 def diagnose(s: StandbyObservation) -> Diagnosis | None:
     """Return the most fundamental fault, or None if there is none or the only problem is an unavailable primary."""
-    ends = [end for end in s.ends if s.now - end <= CRASHES_WITHIN]
-    recent = len(ends)
+    crashes = [end for end in s.crashes if s.now - end <= CRASHES_WITHIN]
+    recent = len(crashes)
     if s.space.state == "full" and (recent or s.server != "standby" or s.no_stream_since):
         free, total = s.space.free_bytes >> 20, s.space.total_bytes >> 20
         why = f"its volume is full ({free} of {total} MiB are free); raise spec.storage.size"
@@ -216,7 +222,7 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
         return Diagnosis("DataUnreadable", "its data directory cannot be read")
     if recent > 1 and s.changed:
         return Diagnosis("SettingsFail", f"PostgreSQL has failed to start since {', '.join(s.changed)} changed")
-    if recent >= CRASHES and max(ends) - min(ends) >= CRASHES_OVER:
+    if recent >= CRASHES and max(crashes) - min(crashes) >= CRASHES_OVER:
         return Diagnosis("CrashLoop", f"PostgreSQL exited {recent} times within {CRASHES_WITHIN // SECOND} s")
     if s.frozen_since:
         return Diagnosis("NoConnections", "PostgreSQL accepts no new connections")
@@ -224,9 +230,9 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
         if s.rewind_failed and s.source is not None:
             return _REWIND_FAILED  # with its local WAL it may never accept connections
         gone = s.source is not None and 0 < s.wanted_lsn < s.source.oldest_lsn
-        if gone and _longer(s.now, s.start_sleeps_since, WAL_MISSING_FOR):
+        if gone and _longer(s.now, s.awaits_wal_since, WAL_MISSING_FOR):
             return _WAL_MISSING
-        if not s.receives and _longer(s.now, s.start_still_since, START_STILL_FOR):
+        if not s.has_wal_receiver and _longer(s.now, s.start_still_since, START_STILL_FOR):
             return Diagnosis("NeverConsistent", f"its recovery has made no progress for {START_STILL_FOR // SECOND} s")
         return None
     if s.server == "stopped":
@@ -256,13 +262,16 @@ def _of_stream(s: StandbyObservation) -> Diagnosis | None:
 
 
 def _of_replay(s: StandbyObservation) -> Diagnosis | None:
-    if _longer(s.now, s.paused_since, PAUSED_FOR) and s.lacks:
-        return Diagnosis("ReplayPaused", f"its replay is paused because the primary has a higher {', '.join(s.lacks)}")
+    if _longer(s.now, s.paused_since, PAUSED_FOR) and s.settings_below_primary:
+        return Diagnosis(
+            "ReplayPaused",
+            f"its replay is paused because the primary has a higher {', '.join(s.settings_below_primary)}",
+        )
     if _longer(s.now, s.paused_since, PAUSED_FOR):
         return Diagnosis("ReplayPaused", "its replay was paused and not resumed")
-    if s.paused_since or s.reader_patience is None:
+    if s.paused_since or s.max_replay_delay is None:
         return None
-    if _longer(s.now, s.replay_still_since, max(REPLAY_STILL_FOR, 2 * s.reader_patience)):
+    if _longer(s.now, s.replay_still_since, max(REPLAY_STILL_FOR, 2 * s.max_replay_delay)):
         still = (s.now - s.replay_still_since) // SECOND
         return Diagnosis("ReplayStuck", f"it has replayed nothing for {still} s although it has more WAL")
     return None
@@ -276,132 +285,134 @@ def _longer(now: int, since: int, limit: int) -> bool:
 class RepairAction:
     """The repair to start now, or `wait` with a reason."""
 
-    remedy: Remedy
+    repair: Repair
     why: str = ""
 
 
-def choose_repair(diagnosis: Diagnosis, case: RepairHistory, signs: StandbyObservation, now: float) -> RepairAction:
+def choose_repair(
+    diagnosis: Diagnosis, history: RepairHistory, observation: StandbyObservation, now: float
+) -> RepairAction:
     """Return the next repair. `now` is the wall-clock time in seconds."""
-    ladder = LADDERS[diagnosis.ailment]
+    ladder = LADDERS[diagnosis.fault]
     if not ladder:
         return RepairAction(
             "wait", "see its log for the cause; the start is retried, immediately once the settings are corrected"
         )
-    tried = case.tried if case.ailment == diagnosis.ailment else ()
-    if tried and now - case.tried_at < TIMES[tried[-1]]:
+    tried = history.tried if history.ailment == diagnosis.fault else ()
+    if tried and now - history.tried_at < TIMES[tried[-1]]:
         return RepairAction("wait", f"waiting for {tried[-1]} to take effect")
-    if diagnosis.ailment == "NoConnections" and not _longer(signs.now, signs.frozen_since, FROZEN_FOR):
+    if diagnosis.fault == "NoConnections" and not _longer(observation.now, observation.frozen_since, FROZEN_FOR):
         return RepairAction("wait", "it may recover by itself")
-    if diagnosis.ailment == "ReplayPaused" and signs.lacks:
+    if diagnosis.fault == "ReplayPaused" and observation.settings_below_primary:
         # Restart as often as needed. Each increase on the primary requires it, and resuming would crash the standby.
         return RepairAction("restart")
-    remedy = next((r for r in ladder if r not in tried), ladder[-1])
-    if remedy == "free-space" and signs.server != "standby":
+    repair = next((r for r in ladder if r not in tried), ladder[-1])
+    if repair == "free-space" and observation.server != "standby":
         return RepairAction("wait", "it is starting with the space that its ballast freed")
-    if signs.held and remedy not in ("free-space", "carry-on"):
+    if observation.held and repair not in ("free-space", "carry-on"):
         return RepairAction("wait", "replay on this delayed replica was paused manually, so it is left unchanged")
-    if remedy == "free-space" and remedy in tried and now - case.tried_at >= FREE_SPACE_EVERY:
-        return RepairAction(remedy)  # WAL that was waiting to be archived may be stored by now
-    if remedy in tried and remedy != "clone":
+    if repair == "free-space" and repair in tried and now - history.tried_at >= FREE_SPACE_EVERY:
+        return RepairAction(repair)  # WAL that was waiting to be archived may be stored by now
+    if repair in tried and repair != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
-    if remedy == "restart" and signs.needed and diagnosis.ailment in _ACKNOWLEDGES:
+    if repair == "restart" and observation.needed and diagnosis.fault in _ACKNOWLEDGES:
         return RepairAction("wait", "a restart is needed, but commits depend on this instance")
-    if remedy == "clone":
-        return _clone(case, signs, now, ruined=diagnosis.ailment in _RUINED)
-    return RepairAction(remedy)
+    if repair == "clone":
+        return _clone(history, observation, now, ruined=diagnosis.fault in _RUINED)
+    return RepairAction(repair)
 
 
-_ACKNOWLEDGES: frozenset[Ailment] = frozenset({"NoConnections", "ReplayPaused", "ReplayStuck"})
+_ACKNOWLEDGES: frozenset[Fault] = frozenset({"NoConnections", "ReplayPaused", "ReplayStuck"})
 """Faults during which WAL still arrives. After a restart, it would arrive only once all local WAL is replayed."""
 
 _RUINED = frozenset({"DataUnreadable", "RewindFailed"})
 """Faults that leave the standby unable to vote, so that its data is not worth keeping."""
 
 
-def _clone(case: RepairHistory, signs: StandbyObservation, now: float, *, ruined: bool) -> RepairAction:
-    if signs.needed:
+def _clone(history: RepairHistory, observation: StandbyObservation, now: float, *, ruined: bool) -> RepairAction:
+    if observation.needed:
         return RepairAction("wait", "a re-clone is needed, but commits depend on this instance")
-    if signs.source is None:
+    if observation.source is None:
         return RepairAction("wait", "a re-clone is needed, but the primary does not answer")
-    least = max(signs.k, 1)
-    if not ruined and signs.voter and signs.rest >= least > signs.source.others:
+    least = max(observation.k, 1)
+    if not ruined and observation.voter and observation.other_voters >= least > observation.source.others:
         # The standby would stop in vain, because the primary removes no voter while too few others stream.
         return RepairAction("wait", "a re-clone is needed, but too few other replicas are streaming to spare this one")
-    left = clone_pause(case, now)
+    left = clone_pause(history, now)
     if left > 0:
         return RepairAction("wait", f"the next re-clone is due in {left:.0f} s, because the previous ones did not help")
     return RepairAction("clone")
 
 
-def clone_pause(case: RepairHistory, now: float) -> float:
+def clone_pause(history: RepairHistory, now: float) -> float:
     """Return the seconds until this instance may be re-cloned."""
-    today = [t for t in case.clones if now - t < DAY]
+    today = [t for t in history.clones if now - t < DAY]
     if len(today) >= CLONES_A_DAY:
         return today[-CLONES_A_DAY] + DAY - now
     left = (today[-1] + CLONE_PAUSES[len(today)] - now) if today else 0.0
-    if case.failed:
-        pause = min(FAILED_PAUSE * 2.0 ** min(case.failed - 1, 10), LONGEST_PAUSE)
-        left = max(left, case.clone_begun + pause - now)
+    if history.failed:
+        pause = min(FAILED_PAUSE * 2.0 ** min(history.failed - 1, 10), LONGEST_PAUSE)
+        left = max(left, history.clone_begun + pause - now)
     return max(0.0, left)
 
 
-def record_repair(case: RepairHistory, diagnosis: Diagnosis, remedy: Remedy, now: float) -> RepairHistory:
-    """Return the history after `remedy` was started."""
-    tried = case.tried if case.ailment == diagnosis.ailment else ()
-    again = (*(r for r in tried if r != remedy), remedy)
-    return replace(case, ailment=diagnosis.ailment, tried=again, tried_at=now, well_since=0.0)
+def record_repair(history: RepairHistory, diagnosis: Diagnosis, repair: Repair, now: float) -> RepairHistory:
+    """Return the history after `repair` was started."""
+    tried = history.tried if history.ailment == diagnosis.fault else ()
+    again = (*(r for r in tried if r != repair), repair)
+    return replace(history, ailment=diagnosis.fault, tried=again, tried_at=now, well_since=0.0)
 
 
-def clone_begun(case: RepairHistory, now: float) -> RepairHistory:
+def clone_begun(history: RepairHistory, now: float) -> RepairHistory:
     """Record the start of a re-clone. It counts as failed until it finishes, which also covers a crash of the agent."""
-    return replace(case, failed=case.failed + 1, clone_begun=now)
+    return replace(history, failed=history.failed + 1, clone_begun=now)
 
 
-def clone_finished(case: RepairHistory, now: float) -> RepairHistory:
-    return replace(case, failed=0, clones=(*(t for t in case.clones if now - t < DAY), now))
+def clone_finished(history: RepairHistory, now: float) -> RepairHistory:
+    return replace(history, failed=0, clones=(*(t for t in history.clones if now - t < DAY), now))
 
 
-def clamp_timestamps(case: RepairHistory, now: float) -> RepairHistory:
+def clamp_timestamps(history: RepairHistory, now: float) -> RepairHistory:
     """Clamp the history's timestamps to `now`, so that a clock that once ran ahead does not lengthen any pause."""
     return replace(
-        case,
-        tried_at=min(case.tried_at, now),
-        well_since=min(case.well_since, now),
-        clones=tuple(min(t, now) for t in case.clones),
-        clone_begun=min(case.clone_begun, now),
+        history,
+        tried_at=min(history.tried_at, now),
+        well_since=min(history.well_since, now),
+        clones=tuple(min(t, now) for t in history.clones),
+        clone_begun=min(history.clone_begun, now),
     )
 
 
-def record_healthy(case: RepairHistory, now: float) -> RepairHistory:
+def record_healthy(history: RepairHistory, now: float) -> RepairHistory:
     """Return the history after a poll that found no fault."""
-    if case.ailment is None:
-        return case
-    if case.ailment == "NoConnections":
-        return RepairHistory(clones=case.clones)  # the repair helped, and may help again
-    if not case.well_since:
-        return replace(case, well_since=now)
-    if now - case.well_since >= CLOSED_AFTER:
-        return RepairHistory(clones=case.clones)
-    return case
+    if history.ailment is None:
+        return history
+    if history.ailment == "NoConnections":
+        return RepairHistory(clones=history.clones)  # the repair helped, and may help again
+    if not history.well_since:
+        return replace(history, well_since=now)
+    if now - history.well_since >= CLOSED_AFTER:
+        return RepairHistory(clones=history.clones)
+    return history
 
 
-def start_pause(ends: Sequence[int], now: int) -> int:
-    """Return the nanoseconds until a standby that exited at the times `ends` is started again.
+def start_pause(crashes: Sequence[int], now: int) -> int:
+    """Return the nanoseconds until a standby that exited at the times `crashes` is started again.
 
     There is no delay after the first exit. Later ones wait 0.5, 1, 2, 4 and then 5 s.
     """
-    recent = [end for end in ends if now - end <= CRASHES_WITHIN]
+    recent = [end for end in crashes if now - end <= CRASHES_WITHIN]
     if len(recent) < 2:
         return 0
     pause = min((SECOND // 2) << min(len(recent) - 2, 10), 5 * SECOND)
     return max(0, max(recent) + pause - now)
 
 
-def grant_clone_permit(permits: dict[str, int], asks: str, now: int, until: int) -> dict[str, int] | str:
-    """Grant `asks` a permit to clone, or return the name of the instance that holds one.
+def grant_clone_permit(permits: dict[str, int], requester: str, now: int, until: int) -> dict[str, int] | str:
+    """Grant `requester` a permit to clone, or return the name of the instance that holds one.
 
     The primary calls this to allow only one re-clone at a time in the cluster.
     """
     live = {i: end for i, end in permits.items() if end > now}
-    other = next((i for i in sorted(live) if i != asks), None)
-    return other if other is not None else {asks: until}
+    other = next((i for i in sorted(live) if i != requester), None)
+    return other if other is not None else {requester: until}

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.postgres.config.preload import Door
+from matriarch.postgres.config.preload import GateMode
 
 ROUND = 1_000_000_000
 
@@ -79,7 +79,7 @@ class ShutdownFacts:
     now: int
     ended: int
     """When the last PostgreSQL process exited."""
-    led_here: int
+    last_routed_here: int
     """When the write Service last pointed to this Pod, or `now` while it does."""
     others: int
     """The number of other voters. A single one needs this Pod to restart before it can commit, so there is no delay."""
@@ -87,9 +87,9 @@ class ShutdownFacts:
 
 def should_delay_exit(f: ShutdownFacts) -> bool:
     """Return whether the Pod should stay a little longer before it exits."""
-    if f.others < 2 or not f.led_here or f.now >= f.ended + LONGEST:
+    if f.others < 2 or not f.last_routed_here or f.now >= f.ended + LONGEST:
         return False
-    return f.now < f.led_here + AFTER_MOVE
+    return f.now < f.last_routed_here + AFTER_MOVE
 
 
 CLOSE_AFTER_MOVE = 3 * ROUND
@@ -111,20 +111,22 @@ class StandbyAccessFacts:
     """Whether the server was cloned from a primary or has streamed from one since its start, so no WAL diverged."""
     clients_expected_until: int = 0
     """On a switchover target: until when clients that arrive ahead of the switchover are kept waiting."""
-    led_here: int = 0
+    last_routed_here: int = 0
     """When the write Service last pointed to this Pod, or `now` while it does."""
-    api_away: int = 0
+    api_failed_at: int = 0
     """When the API server last failed to respond."""
 
 
-def gate_state(f: StandbyAccessFacts) -> Door:
+def gate_state(f: StandbyAccessFacts) -> GateMode:
     """Return the state of the standby's connection gate: whether new clients are admitted, kept waiting or refused."""
     if f.now < f.clients_expected_until:
         return "waits"
     if not f.follows:
         return "refuses"
-    led = max(f.led_here, f.clients_expected_until)  # if no switchover came, refuse the waiting clients before opening
-    unsure = f.api_away and f.api_away > led - AFTER_SILENCE
+    led = max(
+        f.last_routed_here, f.clients_expected_until
+    )  # if no switchover came, refuse the waiting clients before opening
+    unsure = f.api_failed_at and f.api_failed_at > led - AFTER_SILENCE
     if led and f.now < led + (AFTER_SILENCE if unsure else CLOSE_AFTER_MOVE):
         return "refuses"
     return "open"

@@ -24,12 +24,12 @@ class SyncCommitOverride:
 
 def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
-    said = [_said(each) for each in found[:MOST]]
+    messages = [_said(each) for each in found[:MOST]]
     if len(found) > MOST:
-        said.append(
+        messages.append(
             f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting have the same effect"
         )
-    return tuple(said)
+    return tuple(messages)
 
 
 def _said(found: SyncCommitOverride) -> str:

@@ -21,7 +21,7 @@ class XidAge:
 
     name: str
     age: int
-    resorted: bool  # its collation version has changed since the database was created
+    collation_changed: bool  # its collation version has changed since the database was created
 
 
 def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
@@ -39,6 +39,6 @@ def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
         f"rows; run in that database: REINDEX DATABASE CONCURRENTLY {each.name}; ALTER DATABASE {each.name} "
         "REFRESH COLLATION VERSION"
         for each in found
-        if each.resorted
+        if each.collation_changed
     ]
     return (*old[:MOST], *resorted[:MOST])

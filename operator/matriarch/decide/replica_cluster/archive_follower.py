@@ -40,7 +40,7 @@ class FollowerProgress:
     - `ended`: seconds since the store reported no more WAL, with all earlier WAL replayed. None while it delivers.
     - `failing`: seconds since the store became unreadable.
     - `refusal`: a problem that keeps the archive unreadable until a user corrects it.
-    - `left`: the archive's history forked before the end of the local WAL.
+    - `diverged`: the archive's history forked before the end of the local WAL.
     """
 
     streams: bool
@@ -48,7 +48,7 @@ class FollowerProgress:
     ended: float | None = None
     failing: float | None = None
     refusal: str = ""
-    left: bool = False
+    diverged: bool = False
 
 
 def promotion_wait_reason(f: FollowerProgress) -> str:
@@ -62,7 +62,7 @@ def promotion_wait_reason(f: FollowerProgress) -> str:
         )
     if f.failing is not None and min(f.failing, f.asked) > GIVE_UP:
         return ""
-    if f.left:
+    if f.diverged:
         return (
             "the local WAL has diverged from the source, so this cluster is first re-cloned from the "
             f"source's archive; to promote with the local data instead, {WAY_OUT}"

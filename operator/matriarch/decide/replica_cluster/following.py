@@ -99,7 +99,7 @@ def demoted(state: LeaseState, epoch: int, token: Token, nonce: str) -> LeaseSta
         mode="follow",
         voters=(),
         k=0,
-        heir=None,
+        switchover_target=None,
         clean_stop=None,
         no_voters=False,
         wal=None,

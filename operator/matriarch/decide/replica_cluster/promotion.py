@@ -31,16 +31,16 @@ class PromotionRequest:
 class PromotionFacts:
     """The state of the designated primary.
 
-    `position` is the end of its WAL, and `replayed` is its replay LSN. `rest` is why the source's archive may hold more
-    WAL than that. `authorities` identifies this cluster's CAs; see `Token.heirs`.
+    `position` is the end of its WAL, and `replayed` is its replay LSN. `archive_blocker` is why the source's archive
+    may hold more WAL than that. `ca_ids` identifies this cluster's CAs; see `Token.heirs`.
     """
 
     lease: LeaseState
-    wish: PromotionRequest
+    request: PromotionRequest
     position: WalPosition
     replayed: int
-    rest: str = ""
-    authorities: tuple[str, ...] = ()
+    archive_blocker: str = ""
+    ca_ids: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,15 +54,15 @@ class PromotionDecision:
 
 def verdict(f: PromotionFacts) -> PromotionDecision:
     """Return what the designated primary should do about the promotion request."""
-    if f.lease.mode != "follow" or f.lease.holder is None or f.wish.enabled:
+    if f.lease.mode != "follow" or f.lease.holder is None or f.request.enabled:
         return PromotionDecision("none")
-    if f.wish.forced and f.rest:
-        return PromotionDecision("wait", f"{f.rest}; this cluster is at {f.position}")
-    if f.wish.forced:
+    if f.request.forced and f.archive_blocker:
+        return PromotionDecision("wait", f"{f.archive_blocker}; this cluster is at {f.position}")
+    if f.request.forced:
         return PromotionDecision(
             "promote", f"forced at {f.position}: any later writes on the source are missing from this cluster"
         )
-    if not f.wish.token:
+    if not f.request.token:
         return PromotionDecision(
             "refuse",
             "replica.enabled is false, but a promotion needs replica.promotionToken. Copy it from "
@@ -75,18 +75,18 @@ def verdict(f: PromotionFacts) -> PromotionDecision:
 def _by_token(f: PromotionFacts) -> PromotionDecision:
     site = f.lease.site or Site()
     try:
-        token = tokens.decode(f.wish.token)
+        token = tokens.decode(f.request.token)
     except ValueError as e:
         return PromotionDecision(
             "refuse", f"replica.promotionToken: {e}; copy status.demotionToken of the demoted cluster again"
         )
-    if tokens.digest(f.wish.token) in site.spent:
+    if tokens.digest(f.request.token) in site.spent:
         return PromotionDecision(
             "refuse",
             f"the promotion token of {token.cluster} was already used, and is valid only once: demote the "
             "current primary cluster and use its new token",
         )
-    if site.demoted and tokens.digest(f.wish.token) == tokens.digest(site.demoted):
+    if site.demoted and tokens.digest(f.request.token) == tokens.digest(site.demoted):
         return PromotionDecision(
             "refuse",
             "the promotion token was issued by this cluster, and may have promoted another cluster: set "
@@ -98,10 +98,10 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
             f"the promotion token is for database system {token.system_identifier}, but this cluster is a "
             f"copy of {f.lease.system_identifier}: use the token of this cluster's source",
         )
-    if token.heirs and not set(token.heirs) & set(f.authorities):
+    if token.successor_ca_ids and not set(token.successor_ca_ids) & set(f.ca_ids):
         return PromotionDecision(
             "refuse",
-            f"the promotion token is for the cluster at {token.heir}, which {token.cluster} now follows. "
+            f"the promotion token is for the cluster at {token.successor_host}, which {token.cluster} now follows. "
             "Promote that cluster, because promoting this one could leave two primaries. Set "
             "replica.promotion: forced here only if that cluster is permanently lost and was never promoted, "
             f"or if it is this cluster and {token.cluster} has an outdated copy of its Secret",
@@ -115,7 +115,7 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
     if f.replayed <= token.lsn:
         return _behind(f, token)
     return PromotionDecision(
-        "promote", f"all WAL up to the demotion of {token.cluster} has been replayed", f.wish.token
+        "promote", f"all WAL up to the demotion of {token.cluster} has been replayed", f.request.token
     )
 
 

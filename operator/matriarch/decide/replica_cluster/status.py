@@ -18,8 +18,10 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
     if not facts.follows:
         return _demoting(facts) if facts.desired.replica and facts.lease is not None and facts.lease.epoch else None
     if facts.lease is None or facts.lease.holder is None:
-        said = "; ".join(f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready)
-        return Verdict(Readiness.WORKING, "Creating", said or f"Cloning {facts.desired.source}.")
+        progress = "; ".join(
+            f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready
+        )
+        return Verdict(Readiness.WORKING, "Creating", progress or f"Cloning {facts.desired.source}.")
     site = _site(facts)
     if not facts.desired.replica:
         return _promoting(site)

@@ -32,8 +32,9 @@ class Token:
     `lsn` is where the shutdown checkpoint record begins. `claimed` is the highest timeline number that the cluster ever
     claimed, and the next timeline starts above it. `cluster` and `nonce` distinguish two demotions.
 
-    `heir` is the address of the only cluster that may be promoted. `heirs` identifies that cluster's CAs, by which it
-    recognizes itself, since each cluster has its own. Both are empty if that cluster is unknown.
+    `successor_host` is the address of the only cluster that may be promoted. `successor_ca_ids` identifies that
+    cluster's CAs, by which it recognizes itself, since each cluster has its own. Both are empty if that cluster is
+    unknown.
     """
 
     system_identifier: str
@@ -42,8 +43,8 @@ class Token:
     claimed: int
     cluster: str
     nonce: str
-    heir: str = ""
-    heirs: tuple[str, ...] = ()
+    successor_host: str = ""
+    successor_ca_ids: tuple[str, ...] = ()
 
     @property
     def position(self) -> WalPosition:
@@ -59,7 +60,7 @@ def encode(token: Token) -> str:
         "claimed": token.claimed,
         "cluster": token.cluster,
         "nonce": token.nonce,
-        **({"heir": token.heir, "heirs": list(token.heirs)} if token.heirs else {}),
+        **({"heir": token.successor_host, "heirs": list(token.successor_ca_ids)} if token.successor_ca_ids else {}),
     }
     content = base64.urlsafe_b64encode(json.dumps(doc, sort_keys=True, separators=(",", ":")).encode()).rstrip(b"=")
     return f"{PREFIX}.{content.decode()}.{_checksum(content.decode())}"
@@ -85,8 +86,8 @@ def decode(text: str) -> Token:
             claimed=int(doc["claimed"]),
             cluster=str(doc["cluster"]),
             nonce=str(doc["nonce"]),
-            heir=str(doc.get("heir", "")),
-            heirs=tuple(map(str, doc.get("heirs", ()))),
+            successor_host=str(doc.get("heir", "")),
+            successor_ca_ids=tuple(map(str, doc.get("heirs", ()))),
         )
     except (binascii.Error, KeyError, TypeError, ValueError) as e:
         raise ValueError(f"its content can't be read: {e}") from e

@@ -34,7 +34,7 @@ class Pool:
 
 _NOTHING = f"SCRAM-SHA-256$4096:{'A' * 22}==${'A' * 43}=:{'A' * 43}="
 """A SCRAM verifier that no password matches. An MD5 hash would not be safe, because knowing it is enough to log in."""
-_NOBODY_WITHOUT = f"SELECT $1::text, coalesce((SELECT passwd FROM {LOOKUP}($1::text)), '{_NOTHING}')"  # noqa: S608
+_AUTH_QUERY = f"SELECT $1::text, coalesce((SELECT passwd FROM {LOOKUP}($1::text)), '{_NOTHING}')"  # noqa: S608
 """The `auth_query`, which always returns a row. Without a row, PgBouncer falls back on its cached password, which is
 empty for its own role and for a login that has ended.
 """
@@ -70,7 +70,7 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "auth_type": "md5",  # uses SCRAM, except for older MD5 hashes
                 "auth_user": POOLER_ROLE,
                 "auth_dbname": LOOKUP_DATABASE,
-                "auth_query": _NOBODY_WITHOUT,
+                "auth_query": _AUTH_QUERY,
                 "server_tls_sslmode": "verify-full",
                 "server_tls_ca_file": f"{tls_folder}/ca.crt",
                 "server_tls_cert_file": f"{tls_folder}/tls.crt",

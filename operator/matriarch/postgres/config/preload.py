@@ -23,7 +23,7 @@ CLOSED = "matriarch.closed"
 server that is starting up. The content `closed` selects a separate error for a Restore in progress.
 """
 
-Door = Literal["open", "waits", "refuses", "closed"]
+GateMode = Literal["open", "waits", "refuses", "closed"]
 """The state of the connection gate.
 
 - `open`: clients are admitted.

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.postgres.config.preload import Door
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.config.preload import GateMode
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 MAIN_FILE = "matriarch.conf"
 STREAM_FILE = "matriarch.stream.conf"
@@ -124,7 +124,7 @@ class ServerSettings:
     """
 
     parameters: Mapping[str, str] = field(default_factory=dict)
-    standby_names: str = NOBODY
+    standby_names: str = UNSATISFIABLE
     preload: tuple[str, ...] = ()
     memory: int = 0
     volume: int = 0
@@ -135,8 +135,8 @@ class ServerSettings:
     summarize: bool = True  # `summarize_wal`: track changed pages, and retain WAL until it is summarized
     superuser_access: bool = False
     archive: Archive = "off"
-    switches: bool = True  # use `archive_timeout` to archive partly filled segments
-    door: Door = "open"  # the connection gate, which does not apply to the cluster's own connections
+    use_archive_timeout: bool = True  # use `archive_timeout` to archive partly filled segments
+    gate: GateMode = "open"  # the connection gate, which does not apply to the cluster's own connections
     listen_addresses: str = "*"
     port: int = 5432
     system_user: str = "postgres"  # the OS user of the agent and PostgreSQL in the image
@@ -150,7 +150,7 @@ class StreamSettings:
     receives it. `restore_command` is set only on an instance that follows another site's archive.
     """
 
-    standby_names: str = NOBODY
+    standby_names: str = UNSATISFIABLE
     primary_conninfo: str = ""
     primary_slot_name: str = ""
     standby_slots: tuple[str, ...] = ()
@@ -174,7 +174,7 @@ def render_main(
     values.update(_shared(settings.parameters, floors or {}))
     values.update(_OWNED)
     values.update(_ARCHIVE[settings.archive])
-    if not settings.switches:
+    if not settings.use_archive_timeout:
         values["archive_timeout"] = "0"
     values.update(
         {
@@ -289,8 +289,8 @@ def computed_sizes(settings: ServerSettings) -> dict[str, str]:
     # A former primary is rewound from the last checkpoint before the fork. Its own shutdown would recycle that WAL.
     sizes["wal_keep_size"] = _clamp(settings.volume // 16, 48 * MB, 512 * MB) if settings.volume else 512 * MB
     if settings.volume or memory:
-        room = settings.volume // 8 if settings.volume else GB
-        sizes["max_wal_size"] = _clamp(min(room, max(memory, GB)), 64 * MB, 16 * GB)
+        available = settings.volume // 8 if settings.volume else GB
+        sizes["max_wal_size"] = _clamp(min(available, max(memory, GB)), 64 * MB, 16 * GB)
         sizes["min_wal_size"] = max(sizes["max_wal_size"] // 4, 32 * MB)
     return {name: _megabytes(size) if size >= MB else f"{size // KB}kB" for name, size in sizes.items()}
 

@@ -33,7 +33,7 @@ async def test_in_mode_async_nobody_stands_before_the_lease_is_over(monkeypatch:
     assert should_start_election(herd.b).yes
     won = await run_election(herd.b)
     assert won is not None
-    assert won.door_not_before == herd.now
+    assert won.gate_not_before == herd.now
     assert herd.api.state.holder == B
     assert herd.api.state.voters == (A, C)
     assert herd.api.state.loss == Loss(6, A, WalPosition(1, WAL), WalPosition(1, WAL))
@@ -165,7 +165,7 @@ async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_vot
     herd.now += 10 * SECOND
     won = await run_election(herd.b)
     assert won is not None
-    assert (herd.api.state.mode, won.ended) == (mode, A)
+    assert (herd.api.state.mode, won.departed_primary) == (mode, A)
 
 
 async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -175,7 +175,7 @@ async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypa
     herd.api.before = lambda: herd.api.write(QUORUM, "t1")
     won = await run_election(herd.b)
     assert won is not None
-    assert won.door_not_before == herd.now + LEASE
+    assert won.gate_not_before == herd.now + LEASE
 
 
 async def test_a_swap_is_no_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,7 +183,7 @@ async def test_a_swap_is_no_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     herd.now += 10 * SECOND
     won = await run_election(herd.b)
     assert won is not None
-    assert won.door_not_before == herd.now
+    assert won.gate_not_before == herd.now
 
 
 async def test_one_that_cannot_reach_the_api_server_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -261,7 +261,7 @@ async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypat
     monkeypatch.setattr(c, "in_force", in_force)
     won = await run_election(herd.b)
     assert won is not None
-    assert won.door_not_before == herd.now + LEASE
+    assert won.gate_not_before == herd.now + LEASE
 
 
 async def test_with_durability_required_a_lone_winner_waits_for_its_voter(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,4 +270,4 @@ async def test_with_durability_required_a_lone_winner_waits_for_its_voter(monkey
     herd.now += 10 * SECOND
     won = await run_election(herd.b)
     assert won is not None
-    assert (herd.api.state.mode, herd.api.state.voters, won.ended) == ("quorum", (A,), None)
+    assert (herd.api.state.mode, herd.api.state.voters, won.departed_primary) == ("quorum", (A,), None)

@@ -141,7 +141,7 @@ async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of
 
 async def test_nor_does_it_take_what_another_hands_over(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
-    await herd.b.look()
+    await herd.b.poll_postgres()
     await voting.persist_promise(herd.b, 6)
     body = {"epoch": 6, "state": lease_codec.encode(herd.api.state), "others": 1, "sign_ages": []}
     with pytest.raises(Refused, match="to replay"):
@@ -171,11 +171,11 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
         me=A,
         is_holder=True,
         server_role="primary",
-        look=look,
+        poll_postgres=look,
         env=SimpleNamespace(instance="orders-1"),
         server=FakeServer(replication=replication),
         primary=PrimaryState(switchover={}),
-        nudge=lambda: None,
+        wake_loop=lambda: None,
         is_frozen=frozen.__contains__,
     )
 

@@ -155,7 +155,7 @@ async def test_a_late_watch_never_brings_an_older_set_of_voters_back() -> None:
     late = await server.get()
     await mine.read()
     await mine.change(lambda s: lease_changes.set_voters(s, "alone", (), 0))
-    assert mine.seen(late).mode == "alone"
+    assert mine.observe(late).mode == "alone"
 
 
 async def test_a_lease_that_was_rolled_back_is_void() -> None:
@@ -186,7 +186,7 @@ async def test_what_comes_from_an_older_copy_is_void(found: LeaseState) -> None:
     with pytest.raises(LeaseChanged, match="rolled back"):
         await mine.read()
     assert mine.state == known
-    assert mine.seen(await server.get()) == known
+    assert mine.observe(await server.get()) == known
 
 
 async def test_renewals_count_after_versions_went_back(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -204,7 +204,7 @@ async def test_renewals_count_after_versions_went_back(monkeypatch: pytest.Monke
     assert mine.renewal_seen == 2000
     now = 3000
     server.write(STATE, "t3")
-    mine.seen(await server.get())
+    mine.observe(await server.get())
     assert mine.renewal_seen == 3000
 
 
@@ -234,9 +234,9 @@ async def test_who_is_refused_has_no_api_server(monkeypatch: pytest.MonkeyPatch)
         locked_out.setattr(server, "get", refuse)
         with pytest.raises(Forbidden):
             await mine.read()
-    assert mine.away
+    assert mine.api_unavailable
     await mine.read()
-    assert not mine.away
+    assert not mine.api_unavailable
 
 
 async def test_every_change_is_counted_and_no_renewal_is() -> None:

@@ -66,7 +66,7 @@ async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatc
     herd = Herd(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
-    named = replace(QUORUM, heir=C, clean_stop=CleanStop(1, WAL - 100))
+    named = replace(QUORUM, switchover_target=C, clean_stop=CleanStop(1, WAL - 100))
     herd.api.write(named, "t1")
     with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)

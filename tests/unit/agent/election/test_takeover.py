@@ -77,7 +77,7 @@ async def test_a_volume_takes_over_from_another_of_the_same_instance(monkeypatch
     """That of the lost primary, under a new claim: whoever streams from its address streams from this instance."""
     lone = Lone(monkeypatch)
     lone.api.write(replace(ALONE, revision=1, holder=replace(B, incarnation="0" * 12)), "t1")
-    lone.b.leases.seen(lone.api.object)
+    lone.b.leases.observe(lone.api.object)
     lone.now += SILENCE
     lone.says = {"orders-3": replica(WAL, streaming=True)}
     assert await take_over(lone.b, 5) == 6

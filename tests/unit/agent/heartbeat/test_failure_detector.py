@@ -187,7 +187,7 @@ def test_no_deadline_where_none_counts(state: HeartbeatState) -> None:
     net = Net(a=replace(state, lease_renewed=1), b=voter(B))
     net.run(1)
     assert net.deadline() is None
-    assert not net.machines[A.instance].counts
+    assert not net.machines[A.instance].enforces_deadline
 
 
 def test_fenced_is_heard_at_once_and_ends_the_beats_although_two_packets_are_lost() -> None:
@@ -293,7 +293,7 @@ def test_before_the_agents_word_nothing_is_said() -> None:
     pulse = FailureDetector(b"s" * 8, 0)
     assert pulse.tick(SECOND) == []
     assert pulse.receive(Packet(Kind.BEAT, "a", "b", "c", b"x" * 8, 1), "a", KEY, 0) == []
-    assert not pulse.counts
+    assert not pulse.enforces_deadline
 
 
 def test_the_agent_is_told_when_a_beat_is_missed_and_when_five_are() -> None:

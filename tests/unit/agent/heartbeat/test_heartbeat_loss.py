@@ -32,7 +32,7 @@ async def test_only_the_beats_are_lost(
 
     async def sleep(_: float) -> None: ...
 
-    monkeypatch.setattr(Instance, "look", look)
+    monkeypatch.setattr(Instance, "poll_postgres", look)
     monkeypatch.setattr(asyncio, "sleep", sleep)
     assert await heartbeat_loss.only_beats_are_lost(herd.b) is lost
     assert "UDP port 7431" in heartbeat_loss.message(herd.b)
@@ -45,6 +45,6 @@ async def test_a_holder_that_was_heard_or_whose_lease_counts_is_not_looked_at(mo
     heard = Herd(monkeypatch, QUORUM)
     beats = heard.b.heartbeat
     beats.view = type(beats.view)(1, started=1, granted_until=heard.now - 1, granted_epoch=QUORUM.epoch)
-    monkeypatch.setattr(Instance, "look", look)
+    monkeypatch.setattr(Instance, "poll_postgres", look)
     for instance in (heard.b, Herd(monkeypatch, ASYNC).b):
         assert not await heartbeat_loss.only_beats_are_lost(instance)

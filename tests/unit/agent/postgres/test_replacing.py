@@ -60,13 +60,13 @@ def test_what_was_restored_is_the_data_and_what_was_there_is_kept(volume: Path) 
     (volume / "pgdata.rewinding").mkdir()
     (volume / "pgdata.rewinding").rmdir()
     one = server(volume)
-    assert asyncio.run(one.restored.beside()) == ("r1",)
-    assert asyncio.run(one.restored.filled_by()) == ""
-    asyncio.run(one.restored.exchange("r1"))
+    assert asyncio.run(one.restored.staged()) == ("r1",)
+    assert asyncio.run(one.restored.current_restore()) == ""
+    asyncio.run(one.restored.swap_in("r1"))
     assert contents(volume) == EXCHANGED
-    assert asyncio.run(one.restored.filled_by()) == "r1"
-    assert asyncio.run(one.restored.beside()) == ()
-    assert asyncio.run(one.restored.kept()) == ("r1",)
+    assert asyncio.run(one.restored.current_restore()) == "r1"
+    assert asyncio.run(one.restored.staged()) == ()
+    assert asyncio.run(one.restored.replaced()) == ("r1",)
 
 
 @pytest.mark.parametrize("step", range(1, 5))
@@ -92,36 +92,36 @@ def test_killed_anywhere_it_is_finished_by_the_next(
             patch.setattr(files, name, dies)
         if step <= 3:
             with pytest.raises(Killed):
-                server(volume).restored._exchange("r1")
+                server(volume).restored._swap_in("r1")
         else:
-            server(volume).restored._exchange("r1")
+            server(volume).restored._swap_in("r1")
             assert calls == 3, "a step has come that is not tested"
     again = server(volume)
-    asyncio.run(again.datadir.settle())  # as an agent begins: nothing of it is thrown away
+    asyncio.run(again.datadir.recover_interrupted())  # as an agent begins: nothing of it is thrown away
     assert set(contents(volume).values()) == {"old", "new"}
-    if asyncio.run(again.restored.filled_by()) != "r1":  # what the role asks
-        asyncio.run(again.restored.exchange("r1"))
+    if asyncio.run(again.restored.current_restore()) != "r1":  # what the role asks
+        asyncio.run(again.restored.swap_in("r1"))
     assert contents(volume) == EXCHANGED
 
 
 def test_only_what_is_whole_and_of_that_restore_takes_the_place(volume: Path) -> None:
     one = server(volume)
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.exchange("r2"))
+        asyncio.run(one.restored.swap_in("r2"))
     (volume / "pgdata.restored-r1" / MARK).unlink()
-    assert asyncio.run(one.restored.beside()) == ()
+    assert asyncio.run(one.restored.staged()) == ()
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.exchange("r1"))
+        asyncio.run(one.restored.swap_in("r1"))
     (volume / "pgdata.restored-r1" / MARK).write_text(json.dumps({"restore": "r3"}))
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.exchange("r1"))
+        asyncio.run(one.restored.swap_in("r1"))
     assert contents(volume) == {"pgdata": "old", "pgdata.restored-r1": "new"}
 
 
 def test_data_that_is_kept_is_never_written_over(volume: Path) -> None:
     directory(volume / "pgdata.before-r1", "older")
     with pytest.raises(Refused, match="already exists"):
-        asyncio.run(server(volume).restored.exchange("r1"))
+        asyncio.run(server(volume).restored.swap_in("r1"))
     assert contents(volume)["pgdata"] == "old"
 
 
@@ -133,7 +133,7 @@ def instance(volume: Path, lease: LeaseState | None, *, fresh: bool = True, forg
         server=server(volume),
         lease=lease,
         leases=SimpleNamespace(fresh=fresh),
-        config=SimpleNamespace(forget=forget),
+        config=SimpleNamespace(forget_replaced=forget),
         config_read=ConfigRead(fresh=fresh),
         volume=VolumeState(kept_data=()),
     )
@@ -143,13 +143,13 @@ def test_replaced_data_goes_when_it_is_confirmed_and_not_before(volume: Path) ->
     directory(volume / "pgdata.before-r0", "older")
     (volume / "pgdata.restored-r1").rename(volume / "elsewhere")
     one = instance(volume, LED)
-    asyncio.run(ReplacedData(one).look())
+    asyncio.run(ReplacedData(one).poll())
     assert one.volume.kept_data == ("r0",)
-    asyncio.run(ReplacedData(instance(volume, LED, forget=("r1", "r"))).look())
-    asyncio.run(ReplacedData(instance(volume, LED, forget=("r0",), fresh=False)).look())
+    asyncio.run(ReplacedData(instance(volume, LED, forget=("r1", "r"))).poll())
+    asyncio.run(ReplacedData(instance(volume, LED, forget=("r0",), fresh=False)).poll())
     assert "pgdata.before-r0" in contents(volume)
     one = instance(volume, LED, forget=("r0",))
-    asyncio.run(ReplacedData(one).look())
+    asyncio.run(ReplacedData(one).poll())
     assert contents(volume) == {"pgdata": "old"}
     assert one.volume.kept_data == ()
 
@@ -165,16 +165,16 @@ def test_replaced_data_goes_when_it_is_confirmed_and_not_before(volume: Path) ->
     ],
 )
 def test_a_copy_stays_while_the_lease_may_still_want_it(volume: Path, lease: LeaseState | None) -> None:
-    asyncio.run(ReplacedData(instance(volume, lease)).look())
+    asyncio.run(ReplacedData(instance(volume, lease)).poll())
     assert "pgdata.restored-r1" in contents(volume)
 
 
 def test_a_copy_that_nobody_waits_for_goes(volume: Path) -> None:
-    asyncio.run(ReplacedData(instance(volume, LED, fresh=False)).look())
+    asyncio.run(ReplacedData(instance(volume, LED, fresh=False)).poll())
     assert "pgdata.restored-r1" in contents(volume), "a Lease of yesterday says nothing"
     (volume / "pgdata.restored-r2").mkdir()  # half removed by an agent that was killed over it
     (volume / "pgdata.restored-r2" / "PG_VERSION").write_text("half")
-    asyncio.run(ReplacedData(instance(volume, LED)).look())
+    asyncio.run(ReplacedData(instance(volume, LED)).poll())
     assert contents(volume) == {"pgdata": "old"}
 
 
@@ -190,7 +190,7 @@ def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(
         )
         loop = Loop.__new__(Loop)
         loop._instance, loop._timeline = cast(Any, one), 0
-        loop._follower = cast(Any, SimpleNamespace(doctor=SimpleNamespace(unreadable=lambda _: False)))
+        loop._follower = cast(Any, SimpleNamespace(repair=SimpleNamespace(unreadable=lambda _: False)))
         return loop
 
     assert asyncio.run(looking(mark_restored(suspended(LED, "r1"), "r1"))._data()) == "broken"

@@ -46,9 +46,9 @@ def primary(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 async def _told(of: CascadedReplicas, *senders: Any) -> frozenset[str]:
-    of.among(senders)
+    of.readable(senders)
     await asyncio.sleep(0.01)
-    return of.among(senders)
+    return of.readable(senders)
 
 
 async def test_readers_are_led_to_one_that_caught_up_and_stay_there(primary: Any) -> None:
@@ -67,10 +67,10 @@ async def test_readers_are_led_to_one_that_caught_up_and_stay_there(primary: Any
 async def test_it_goes_with_the_relays_stream_its_address_and_the_epoch(primary: Any) -> None:
     of = CascadedReplicas(primary)
     assert await _told(of, RELAY) == {"orders-4"}
-    assert of.among([]) == frozenset()
+    assert of.readable([]) == frozenset()
     assert await _told(of, RELAY) == {"orders-4"}
     primary.addresses["orders-4"] = "192.0.2.5"
-    assert of.among([RELAY]) == frozenset()
+    assert of.readable([RELAY]) == frozenset()
     assert await _told(of, RELAY) == {"orders-4"}
     primary.lease.epoch = 6
     assert await _told(of, RELAY) == frozenset()

@@ -84,7 +84,7 @@ class World:
 
         self.made: Any = FakeInstance(
             lease=LEASE,
-            config=SimpleNamespace(number=2, required=False, wish=None),
+            config=SimpleNamespace(number=2, required=False, desired_quorum=None),
             is_holder=True,
             primary=PrimaryState(confirmed=()),
             gate=GateState(state="closed", reason=""),
@@ -93,16 +93,16 @@ class World:
             server=FakeServer(
                 flushed_by=flushed_by,
                 replication=replication,
-                pass_segment=pass_segment,
+                switch_segment=pass_segment,
                 narrow_standby_names=narrow_standby_names,
                 standby_names=standby_names,
             ),
             volume=VolumeState(space=self.space),
-            look=look,
+            poll_postgres=look,
             arm=arm,
             report=StatusReport(warnings={}, state="", reason=""),
             leases=SimpleNamespace(settled=self.settled),
-            routing=SimpleNamespace(lead_here=lead_here, leads_to=lambda *_: True),
+            routing=SimpleNamespace(route_writes_here=lead_here, routes_to=lambda *_: True),
             env=SimpleNamespace(instance="orders-1", pod_ip="10.0.0.1"),
             addresses={},
             config_read=ConfigRead(task=None),
@@ -121,7 +121,7 @@ def _configuration(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_what_was_seen_before_the_promotion_does_not_keep_the_door_shut() -> None:
     world = World(runs=CLAIM, seen=CLAIM - 1)
-    await world.leadership().door()
+    await world.leadership().try_open_gate()
     assert world.made.gate.state == "open"
 
 
@@ -129,13 +129,13 @@ async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_begin
     """PostgreSQL would take the word of a voter with a gap, too, once such a one streams."""
     one, both = World(runs=CLAIM, seen=CLAIM), World(runs=CLAIM, seen=CLAIM, confirms=2)
     first = one.leadership()
-    await first.door()
+    await first.try_open_gate()
     assert one.rules == [render_names(1, [str(B)])]
     assert first.voters.names is None, "it was told and not waited for: the next round makes sure"
     everybody = render_names(1, [str(B), str(C)])
     leadership = both.leadership()
     leadership.voters.names = everybody
-    await leadership.door()
+    await leadership.try_open_gate()
     assert (both.made.gate.state, both.rules) == ("open", []), "it runs with that already"
 
 
@@ -157,7 +157,7 @@ async def test_a_voter_whose_removal_may_still_land_acknowledges_nothing(
     await leadership.voters.adopt()
     guard = None if settled or not running else Guard((B, C), 2) if "ANY 2" in running else Guard((B,), 1)
     assert world.made.fencing.guard_override == guard
-    await leadership.door()
+    await leadership.try_open_gate()
     assert world.made.gate.state == "open"
     assert world.rules == [rule]
 
@@ -167,17 +167,17 @@ async def test_a_winner_lets_nobody_in_before_it_knows_the_configuration_of_now(
     world = World(runs=CLAIM, seen=CLAIM)
     leadership, answer = world.leadership(), asyncio.Event()
     world.made.config_read.task = asyncio.create_task(answer.wait())
-    await leadership.door()
+    await leadership.try_open_gate()
     assert (world.made.gate.state, world.did) == ("closed", [])
     answer.set()
     await world.made.config_read.task
-    await leadership.door()
+    await leadership.try_open_gate()
     assert world.made.gate.state == "open"
 
 
 async def test_it_stays_shut_on_another_timeline_than_was_claimed() -> None:
     world = World(runs=CLAIM + 1, seen=CLAIM - 1)
-    await world.leadership().door()
+    await world.leadership().try_open_gate()
     assert (world.made.gate.state, world.made.gate.reason) == (
         "closed",
         "PostgreSQL is on timeline 8, but timeline 7 was claimed",
@@ -187,7 +187,7 @@ async def test_it_stays_shut_on_another_timeline_than_was_claimed() -> None:
 async def test_with_the_door_the_write_service_is_led_here_and_the_rest_waits_for_the_clients() -> None:
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
-    await leadership.door()
+    await leadership.try_open_gate()
     assert world.did == ["arm", "rw"]
     pause = await leadership.tick()
     assert 0 < pause <= primary_leadership.CLIENTS_FIRST / SECOND
@@ -203,7 +203,7 @@ async def test_it_opens_before_anything_that_waits_for_the_api_server(monkeypatc
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
     monkeypatch.setattr(leadership, "_record_history", hangs)
-    monkeypatch.setattr(leadership.voters, "keep", hangs)
+    monkeypatch.setattr(leadership.voters, "reconcile", hangs)
     async with asyncio.timeout(1):
         await leadership.tick()
     assert world.made.gate.state == "open"
@@ -224,16 +224,22 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
 
     leadership = world.leadership()
     leadership.voters.consumers = None
-    for duty in ("_record_history", "_foreign", "_slots", "_lowered", "_ageing"):
+    for duty in (
+        "_record_history",
+        "_terminate_foreign_senders",
+        "_slots",
+        "_check_sync_commit_overrides",
+        "_check_xid_ages",
+    ):
         monkeypatch.setattr(leadership, duty, nothing)
     for part in (leadership.voters, leadership.destinations):
-        monkeypatch.setattr(part, "keep", nothing)
+        monkeypatch.setattr(part, "reconcile", nothing)
     monkeypatch.setattr(leadership, "_bootstrap", fails)
-    world.made.server.bootstrap.admit, world.made.routing.forget_labels = nothing, lambda: None
+    world.made.server.bootstrap.grant_connect, world.made.routing.forget_labels = nothing, lambda: None
     await leadership.tick()
     assert (world.made.gate.state, tries) == ("closed", [])
     world.confirms = 1
-    await leadership.door()
+    await leadership.try_open_gate()
     for _ in range(60):
         now += SECOND // 5
         await leadership.tick()
@@ -247,7 +253,7 @@ async def test_a_volume_without_room_gets_no_new_segment(state: State, did: list
     world = World(runs=CLAIM, seen=CLAIM, confirms=0, space=Space(1 << 30, 19 << 20, state=state))
     leadership = world.leadership()
     leadership._begun -= 2 * SECOND
-    await leadership.door()
+    await leadership.try_open_gate()
     assert world.did == did
 
 
@@ -255,7 +261,7 @@ async def test_the_bug_of_empty_names_outlasts_the_door(monkeypatch: pytest.Monk
     """It is built in for the histories under faults, which have to find its lost writes."""
     monkeypatch.setattr(voters.Voters, "wanted_names", mutated(voters, "empty-names").Voters.wanted_names)
     world, both = World(runs=CLAIM, seen=CLAIM), render_names(1, [str(B), str(C)])
-    await Leadership(world.instance(), record=500, fork=400, names=both).door()
+    await Leadership(world.instance(), record=500, fork=400, names=both).try_open_gate()
     assert world.rules == [""]
 
 
@@ -268,19 +274,19 @@ async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_f
         return names
 
     world.made.server.quorum.flushed_by = flushed_by
-    await leadership.door()
+    await leadership.try_open_gate()
     assert asked == [(500, 400)]
 
 
 async def test_it_waits_until_its_predecessor_can_serve_no_reads() -> None:
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
-    leadership.door_not_before = boottime() + 60 * SECOND
-    await leadership.door()
+    leadership.gate_not_before = boottime() + 60 * SECOND
+    await leadership.try_open_gate()
     assert (world.made.gate.state, world.made.gate.reason) == (
         "closed",
         "the previous primary's lease has not expired yet",
     )
-    leadership.door_not_before = 0
-    await leadership.door()
+    leadership.gate_not_before = 0
+    await leadership.try_open_gate()
     assert world.made.gate.state == "open"

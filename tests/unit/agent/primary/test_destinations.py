@@ -57,9 +57,9 @@ def _readers(peers: _Peers) -> ReadableReplicas:
 
 
 async def _told(of: ReadableReplicas, *senders: Any) -> frozenset[str]:
-    of.among(senders)
+    of.readable(senders)
     await asyncio.sleep(0.01)
-    return of.among(senders)
+    return of.readable(senders)
 
 
 async def test_replicas_that_stream_and_let_clients_in(peers: _Peers) -> None:
@@ -69,7 +69,7 @@ async def test_replicas_that_stream_and_let_clients_in(peers: _Peers) -> None:
     assert await _told(of, _sender("orders-2"), late, homeless) == {"orders-2"}
     assert await _told(of, _sender("orders-2"), late, homeless) == {"orders-2"}
     assert peers.asked == ["orders-2"], "once for each stream"
-    assert of.among([_sender("orders-2", "catchup")]) == frozenset()
+    assert of.readable([_sender("orders-2", "catchup")]) == frozenset()
     peers.says = {"lets_in": False}
     assert await _told(of, _sender("orders-2")) == frozenset(), "its server was started again"
 
@@ -97,23 +97,23 @@ async def test_a_new_stream_does_not_wait_for_the_next_round(peers: _Peers) -> N
 
 def test_a_pod_knows_when_the_write_service_left_it() -> None:
     routing = _routing()
-    assert routing.led_here(5) == 0
-    routing.seen(_slice(["192.0.2.1"]))
-    assert routing.led_here(5) == 5
-    routing.seen(_slice(["192.0.2.2"], "192.0.2.1"))
-    left = routing.led_here(5)
+    assert routing.last_routed_here(5) == 0
+    routing.observe(_slice(["192.0.2.1"]))
+    assert routing.last_routed_here(5) == 5
+    routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
+    left = routing.last_routed_here(5)
     assert left > 5
-    routing.seen(_slice(["192.0.2.2"], "192.0.2.1"))
-    assert routing.led_here(5) == left
+    routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
+    assert routing.last_routed_here(5) == left
 
 
 def test_a_new_agent_takes_a_move_that_it_did_not_see_for_a_new_one() -> None:
     routing = _routing()
-    routing.seen(_slice(["192.0.2.2"], "192.0.2.3,192.0.2.1"))
-    assert routing.led_here(5) > 5
+    routing.observe(_slice(["192.0.2.2"], "192.0.2.3,192.0.2.1"))
+    assert routing.last_routed_here(5) > 5
     other = _routing("192.0.2.9")
-    other.seen(_slice(["192.0.2.2"], "192.0.2.3,192.0.2.1"))
-    assert other.led_here(5) == 0
+    other.observe(_slice(["192.0.2.2"], "192.0.2.3,192.0.2.1"))
+    assert other.last_routed_here(5) == 0
 
 
 class _Kube:
@@ -128,7 +128,7 @@ class _Kube:
 async def test_a_move_writes_down_from_where() -> None:
     kube = _Kube()
     routing = _routing(kube=kube)
-    routing.seen(_slice(["192.0.2.1"], "192.0.2.3,192.0.2.2,192.0.2.7,192.0.2.8"))
+    routing.observe(_slice(["192.0.2.1"], "192.0.2.3,192.0.2.2,192.0.2.7,192.0.2.8"))
     await routing.write(4, {"rw": endpoints(["orders-2"], ADDRESSES)})
     notes = kube.written[0]["metadata"]["annotations"]
     assert notes == {EPOCH: "4", LED_BEFORE: "192.0.2.1,192.0.2.3,192.0.2.7,192.0.2.8"}
@@ -137,45 +137,45 @@ async def test_a_move_writes_down_from_where() -> None:
 async def test_a_new_primary_leads_the_write_service_to_itself_and_nothing_else() -> None:
     kube = _Kube()
     routing = Routing(kube, SimpleNamespace(cluster="orders", instance="orders-2", pod_ip="192.0.2.2"))  # type: ignore[arg-type]
-    routing.seen(_slice(["192.0.2.1"]))
-    await routing.lead_here(4)
+    routing.observe(_slice(["192.0.2.1"]))
+    await routing.route_writes_here(4)
     (written,) = kube.written
     assert written["metadata"]["name"] == "orders-rw"
     assert [e["addresses"] for e in written["endpoints"]] == [["192.0.2.2"]]
-    routing.seen(written)
-    await routing.lead_here(4)
+    routing.observe(written)
+    await routing.route_writes_here(4)
     assert len(kube.written) == 1, "it leads there already"
-    routing.seen({**written, "metadata": {**written["metadata"], "annotations": {EPOCH: "5"}}})
+    routing.observe({**written, "metadata": {**written["metadata"], "annotations": {EPOCH: "5"}}})
     with pytest.raises(Superseded):
-        await routing.lead_here(4)
+        await routing.route_writes_here(4)
 
 
 async def test_kube_proxy_rests_some_time_after_the_last_change() -> None:
     routing = _routing()
-    routing.seen(_slice(["192.0.2.1"]))
-    assert routing.rests(boottime()), "a first sight is no change"
+    routing.observe(_slice(["192.0.2.1"]))
+    assert routing.is_idle(boottime()), "a first sight is no change"
     assert not routing.busy(boottime())
-    routing.seen(_slice(["192.0.2.2"], "192.0.2.1"))
+    routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
     now = boottime()
-    assert not routing.rests(now)
-    assert not routing.rests(now + REST - SECOND)
+    assert not routing.is_idle(now)
+    assert not routing.is_idle(now + REST - SECOND)
     assert routing.busy(now)
     assert not routing.busy(now + SECOND), "a pod that is made anew is announced two seconds before it lets clients in"
-    assert routing.rests(now + REST)
-    routing.seen(_slice(["192.0.2.2"], "192.0.2.1"))
-    assert routing.rests(now + REST), "the same again is no change"
+    assert routing.is_idle(now + REST)
+    routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
+    assert routing.is_idle(now + REST), "the same again is no change"
 
 
 async def test_who_waits_for_kube_proxy_does_not_wait_for_ever() -> None:
     routing = _routing()
     async with asyncio.timeout(1):
-        await routing.rest(timeout=9)
-    routing.seen(_slice(["192.0.2.1"]))
-    routing.seen(_slice(["192.0.2.2"]))
+        await routing.wait_until_idle(timeout=9)
+    routing.observe(_slice(["192.0.2.1"]))
+    routing.observe(_slice(["192.0.2.2"]))
     before = boottime()
     async with asyncio.timeout(3):
-        await routing.rest(timeout=0.2)
+        await routing.wait_until_idle(timeout=0.2)
     assert boottime() - before >= SECOND // 5
     async with asyncio.timeout(9):
-        await routing.rest(timeout=9)
+        await routing.wait_until_idle(timeout=9)
     assert boottime() - before >= REST - SECOND // 10

@@ -48,7 +48,7 @@ def world(monkeypatch: pytest.MonkeyPatch, of: str = "1") -> tuple[Any, list[set
         summarizer_failed=nothing, write_record=nothing, wake_slot_worker=nothing, drop_leftovers=no_answer,
     )  # fmt: skip
     made.peers = SimpleNamespace(get=no_answer)  # type: ignore[assignment]
-    made.routing = SimpleNamespace(lead_here=nothing)  # type: ignore[assignment]
+    made.routing = SimpleNamespace(route_writes_here=nothing)  # type: ignore[assignment]
     return made, kept
 
 
@@ -66,7 +66,7 @@ async def test_the_holder_keeps_a_slot_for_a_voter_that_leaves(monkeypatch: pyte
 async def test_a_winner_has_the_slot_of_its_predecessor_before_it_leads(monkeypatch: pytest.MonkeyPatch) -> None:
     made, kept = world(monkeypatch)
     monkeypatch.setattr(promotion, "apply_config", nothing)
-    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(hurry=nothing))
+    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=nothing))
     await Holder(made).promote()
     assert kept == [{"matriarch_2", "matriarch_3"}]
 

@@ -48,8 +48,8 @@ async def mode_after(
 ) -> str:
     """What the Lease says after the hurry and one round."""
     leadership.voters.consumers = None
-    await leadership.hurry(ended=ended, seconds=seconds)
-    await leadership.voters.keep([])
+    await leadership.open_gate_promptly(departed_primary=ended, seconds=seconds)
+    await leadership.voters.reconcile([])
     return made.api.state.mode
 
 
@@ -72,10 +72,10 @@ async def test_it_goes_on_with_the_replica_that_is_there(monkeypatch: pytest.Mon
     await made.instance.leases.change(lambda s: replace(s, voters=(B, C), k=2))
     leadership = Leadership(made.instance, 1)
     leadership.voters.consumers = None
-    await leadership.hurry(ended=B, seconds=2 * WAIT / 1e9)
-    await leadership.voters.keep([])
+    await leadership.open_gate_promptly(departed_primary=B, seconds=2 * WAIT / 1e9)
+    await leadership.voters.reconcile([])
     assert made.api.state.k == 2, "C may come yet"
-    await leadership.voters.keep([s for s in made.senders() if s.application_name == str(C)])
+    await leadership.voters.reconcile([s for s in made.senders() if s.application_name == str(C)])
     assert (made.api.state.mode, made.api.state.voters, made.api.state.k) == ("quorum", (B, C), 1)
     assert made.postgres.names[-1] == f'ANY 1 ("{C}")'
 
@@ -106,7 +106,7 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     await holder.inherit()
     assert heir.is_holder
     assert holder.won is not None
-    assert holder.won.ended == ended
+    assert holder.won.departed_primary == ended
 
 
 async def position() -> WalPosition:
@@ -148,10 +148,10 @@ async def test_a_winner_hands_its_door_the_fork_and_its_predecessors_time(monkey
 
     def leadership(*given: object) -> Any:
         begun.append(given)
-        return SimpleNamespace(hurry=done)
+        return SimpleNamespace(open_gate_promptly=done)
 
     calls = ("promote", "set_standby_names", "ensure_slots", "end_client_sessions", "write_record", "summarizer_failed")
-    a.server, a.routing = FakeServer(**dict.fromkeys(calls, done)), SimpleNamespace(lead_here=done)
+    a.server, a.routing = FakeServer(**dict.fromkeys(calls, done)), SimpleNamespace(route_writes_here=done)
     monkeypatch.setattr(promotion, "apply_config", done)
     monkeypatch.setattr(promotion, "Leadership", leadership)
     holder = Holder(a)

@@ -66,7 +66,7 @@ class Api:
         self.history.append(self.state)
 
     @property
-    def is_away(self) -> bool:
+    def is_unavailable(self) -> bool:
         return self.down
 
     @property
@@ -199,9 +199,9 @@ class Stage:
         ]
 
     async def tick(self) -> None:
-        self.leadership.voters._quorum_again = 0
+        self.leadership.voters._quorum_retry_at = 0
         with contextlib.suppress(MatriarchError):
-            await self.leadership.voters.keep(self.senders())
+            await self.leadership.voters.reconcile(self.senders())
         self.check()
 
     def check(self) -> None:
@@ -397,12 +397,12 @@ async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> No
     """By the new Lease the others may elect without it."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
-    stage.leadership.voters.whole = {B, C}
+    stage.leadership.voters.gapless = {B, C}
     stage.api.fail = ["cut"]
     lease = stage.instance.lease
     assert lease is not None
     with pytest.raises(Unavailable):
-        await stage.leadership.voters._carry_out(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
+        await stage.leadership.voters._apply_change(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
     assert stage.beats.last is not None
     assert stage.beats.last.voters == (B,)
     stage.api.down = False
@@ -411,8 +411,8 @@ async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> No
     await stage.instance.leases.read()
     assert stage.instance.lease is not None
     assert stage.instance.lease.voters == (B,)
-    stage.leadership.voters._away = {}
-    await stage.leadership.voters._settle()
+    stage.leadership.voters._absent_since = {}
+    await stage.leadership.voters._clean_up_interrupted_change()
     assert stage.instance.fencing.guard_override is None
     assert stage.beats.last.voters == (B,)
 
@@ -429,10 +429,10 @@ async def test_without_the_api_server_no_change_of_the_voters_is_begun(
     assert stage.postgres.names[-1] == both
     stage.api.down = True
     if not known:  # the renewal finds out
-        monkeypatch.setattr(Api, "is_away", False)
+        monkeypatch.setattr(Api, "is_unavailable", False)
     alone = stage.senders()[:1]
     monkeypatch.setattr(stage, "senders", lambda: alone)
-    stage.leadership.voters._away = {C: boottime() - 20_000 * MILLISECOND}
+    stage.leadership.voters._absent_since = {C: boottime() - 20_000 * MILLISECOND}
     for _ in range(3):
         await stage.tick()
     assert stage.instance.leases.settled
@@ -454,7 +454,7 @@ async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch:
     """It goes on by the old names for a moment, and would release a commit that it alone has."""
     stage, passed = Stage(QUORUM, asynchronous=False), []
     await stage.begin()
-    stage.leadership.voters.whole = {B, C}
+    stage.leadership.voters.gapless = {B, C}
 
     async def barrier(voters: list[str], k: int, *, also: Collection[str] = (), **_: object) -> None:
         passed.append((voters, k, set(also), stage.postgres.names[-1], stage.api.state.voters))
@@ -462,6 +462,6 @@ async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch:
     monkeypatch.setattr(stage.postgres, "barrier", barrier)
     lease = stage.instance.lease
     assert lease is not None
-    await stage.leadership.voters._carry_out(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
+    await stage.leadership.voters._apply_change(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
     assert passed == [([str(B)], 1, {str(B), str(C)}, render_names(1, [str(B)]), (B, C))]
     assert stage.api.state.voters == (B,)

@@ -78,14 +78,14 @@ class Cluster:
             postgres=PostgresState(last_served=self.now),
         )
         made.server.queries.status = hangs  # type: ignore[method-assign]
-        made.leases.seen(self.api.object)
+        made.leases.observe(self.api.object)
         made.postgres.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
         return made
 
     async def live(self, seconds: float) -> None:
         """Beats and renewals, until `seconds` have passed."""
         for member in self.members.values():
-            await member.sync_beats()
+            await member.sync_heartbeat()
         tasks = [asyncio.create_task(renewals.keep_renewing(m)) for m in self.members.values()]
         for _ in range(round(seconds * 5)):
             self.now += 200 * MILLISECOND
@@ -131,7 +131,7 @@ async def test_where_nobody_else_is_elected_it_leads_again(monkeypatch: pytest.M
     cluster.a.server_role = "primary"  # the recovery ended
     await cluster.live(2)
     assert not should_start_election(cluster.members["2"]).yes
-    assert cluster.a.answering(SECOND) == 2
+    assert cluster.a.responsive_voters(SECOND) == 2
 
 
 async def test_a_winner_that_replays_what_it_received_keeps_the_lead(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ async def test_who_stands_still_for_a_restore_goes_on_at_once_after_it(monkeypat
     cluster = Cluster(monkeypatch, suspended(QUORUM, "r1"), "stopped")
     await cluster.live(1.5 * RESTART / SECOND)
     cluster.a.leases.state = QUORUM
-    assert not cluster.a.gives_way
+    assert not cluster.a.yields_leadership
 
 
 async def test_an_agent_that_restarted_beside_a_server_that_hangs_does_not_beat_for_ever(
@@ -178,7 +178,7 @@ class Crashed(Postgres):
     async def kind(self) -> str:
         return "primary"
 
-    async def beside(self) -> tuple[str, ...]:
+    async def staged(self) -> tuple[str, ...]:
         return ()
 
 
@@ -195,7 +195,7 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
 
     async def disarm() -> None: ...
 
-    a.supervisor = SimpleNamespace(end_others=end_others, disarm=disarm)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=end_others, disarm=disarm)  # type: ignore[assignment]
     await cluster.live(12)
     cluster.api.down = True
     await demotion.handle_postgres_exit(a, 9)
@@ -208,7 +208,7 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
         return 0.0
 
     monkeypatch.setattr(agent.holder, "start_primary", start_primary)
-    await agent._once()
+    await agent._run_step()
     assert done == ["start-primary"]
 
 
@@ -245,15 +245,15 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
         end_client_sessions=done,
         write_record=done,
     )
-    a.routing = SimpleNamespace(lead_here=done)  # type: ignore[assignment]
+    a.routing = SimpleNamespace(route_writes_here=done)  # type: ignore[assignment]
     monkeypatch.setattr(settings, "apply_config", done)
     monkeypatch.setattr(promotion, "apply_config", done)
-    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(hurry=done))
+    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=done))
     monkeypatch.setattr(holder, "lead", done)
     await (holder.start_primary() if way == "start" else holder.promote())
     assert a.server_role == "primary"
     await cluster.live(1)
-    assert a.answering(SECOND) == 2
+    assert a.responsive_voters(SECOND) == 2
 
 
 async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -266,20 +266,20 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
         await ended.wait()
         return False
 
-    a.supervisor = SimpleNamespace(end_others=end_others)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=end_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: disk.wait(30))  # type: ignore[assignment]
     await cluster.live(1)
-    told, tell = asyncio.Event(), Instance.sync_beats
+    told, tell = asyncio.Event(), Instance.sync_heartbeat
 
     async def sync_beats(of: Instance) -> int:
         told.set()
         return await tell(of)
 
-    monkeypatch.setattr(Instance, "sync_beats", sync_beats)
+    monkeypatch.setattr(Instance, "sync_heartbeat", sync_beats)
     fencing = asyncio.create_task(demotion.fence(a, "PostgreSQL does not commit any more"))
     try:
         await asyncio.wait_for(told.wait(), 10)
-        assert a._beat_role() == "none"
+        assert a._heartbeat_role() == "none"
         assert not fencing.done()
     finally:
         disk.set()
@@ -301,7 +301,7 @@ async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(mo
         why.append(reason)
 
     a.server = FakeServer(write_record=nothing, history=nothing)  # type: ignore[assignment]
-    monkeypatch.setattr(Instance, "look", nothing)
+    monkeypatch.setattr(Instance, "poll_postgres", nothing)
     monkeypatch.setattr(
         promotion, "Leadership", lambda *_: SimpleNamespace(tick=nothing, voters=SimpleNamespace(adopt=nothing))
     )
@@ -319,8 +319,8 @@ async def test_while_processes_are_left_nobody_hears_that_it_is_fenced(monkeypat
     async def end_others(_: float) -> bool:
         return False
 
-    a.supervisor = SimpleNamespace(end_others=end_others)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=end_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
     with pytest.raises(MatriarchError, match="PostgreSQL cannot be killed"):
         await demotion.fence(a, "it hangs")
-    assert (a.fencing.fenced_epoch, a._beat_role()) == (0, "none")
+    assert (a.fencing.fenced_epoch, a._heartbeat_role()) == (0, "none")

@@ -51,7 +51,7 @@ async def test_it_is_called_off_whatever_went_wrong(
         primary=PrimaryState(switchover={}),
         server=FakeServer(checkpoint=checkpoint),
         server_role="primary",
-        nudge=lambda: None,
+        wake_loop=lambda: None,
     )
     with pytest.raises(raised):
         await demotion.switchover(instance, B)
@@ -81,8 +81,8 @@ async def test_a_checkpoint_that_takes_long_ends_it_only_where_there_is_time(
         primary=PrimaryState(switchover={}),
         server=FakeServer(checkpoint=checkpoint),
         server_role="primary",
-        nudge=lambda: None,
-        routing=SimpleNamespace(rest=rest),
+        wake_loop=lambda: None,
+        routing=SimpleNamespace(wait_until_idle=rest),
     )
     with pytest.raises(Unavailable):
         await demotion.switchover(instance, B, pod_ends=pod_ends)
@@ -117,8 +117,8 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
         primary=PrimaryState(switchover={}),
         server=FakeServer(checkpoint=done),
         server_role="primary",
-        nudge=lambda: None,
-        routing=SimpleNamespace(rest=done),
+        wake_loop=lambda: None,
+        routing=SimpleNamespace(wait_until_idle=done),
         leases=SimpleNamespace(read=read),
         control=asyncio.Lock(),
         is_holder=True,
@@ -149,8 +149,8 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
         primary=PrimaryState(switchover={}),
         server=FakeServer(checkpoint=checkpoint),
         server_role="primary",
-        nudge=lambda: None,
-        routing=SimpleNamespace(rest=done),
+        wake_loop=lambda: None,
+        routing=SimpleNamespace(wait_until_idle=done),
         is_holder=True,
     )
     with pytest.raises(Unavailable, match="no longer the primary"):
@@ -219,15 +219,15 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
     instance: Any = FakeInstance(
         lease=replace(QUORUM, voters=(B,)) if needed else QUORUM,
         primary=PrimaryState(switchover={}),
-        server=FakeServer(checkpoint=step(""), ended=ended),
+        server=FakeServer(checkpoint=step(""), wait_until_exited=ended),
         server_role="primary",
-        nudge=lambda: None,
-        routing=SimpleNamespace(rest=step("")),
+        wake_loop=lambda: None,
+        routing=SimpleNamespace(wait_until_idle=step("")),
         disarm=step("disarm"),
         leases=SimpleNamespace(read=step(""), change=change),
         control=asyncio.Lock(),
         is_holder=True,
-        wanted_stop=wanted_stop,
+        intentional_stop=wanted_stop,
         election=ElectionState(quiet_since=0),
         terminating=False,
     )

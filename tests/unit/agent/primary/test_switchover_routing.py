@@ -29,19 +29,19 @@ class _Side:
         self.env = SimpleNamespace(instance=B.instance)
         self.gate, self.standby = GateState(), StandbyState(has_followed=True)
         self.settings = SettingsState(applied=(1,))
-        self.kube = SimpleNamespace(away_at=0)
-        self.server = FakeServer(clients_wait=lambda: waits)
+        self.kube = SimpleNamespace(unavailable_at=0)
+        self.server = FakeServer(gate_holds_clients=lambda: waits)
         self.written: list[dict[str, Any]] = []
         self.peers = self.routing = self
-        self._says = says
+        self._source_status = says
 
     async def post(self, instance: str, path: str, body: dict[str, Any], *, timeout: float) -> dict[str, Any]:
         assert (instance, path, body) == (B.instance, "/v1/expect", {"epoch": 5, "ends": False})
-        if isinstance(self._says, Exception):
-            raise self._says
-        return self._says
+        if isinstance(self._source_status, Exception):
+            raise self._source_status
+        return self._source_status
 
-    def led_here(self, now: int) -> int:
+    def last_routed_here(self, now: int) -> int:
         return 0
 
     async def write(self, epoch: int, slices: dict[str, Any]) -> None:
@@ -70,8 +70,8 @@ async def test_an_heir_closes_its_door_first_and_opens_it_by_itself(
     heir = _Side({})
     applied: list[str] = []
 
-    async def apply(instance: Any, names: str, *, door: str) -> None:
-        applied.append(door)
+    async def apply(instance: Any, names: str, *, gate: str) -> None:
+        applied.append(gate)
 
     monkeypatch.setattr(switchover_routing, "apply_config", apply)
     assert await switchover_routing.expect_clients(heir, 5) == {"waits": True}  # type: ignore[arg-type]

@@ -172,11 +172,11 @@ def test_what_an_agent_says_of_it() -> None:
 
 def test_by_force_it_is_promoted_with_all_that_the_archive_has() -> None:
     f = promotion.PromotionFacts(
-        FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, rest="the rest comes first"
+        FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, archive_blocker="the rest comes first"
     )
     found = promotion.verdict(f)
     assert (found.kind, found.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
-    assert promotion.verdict(replace(f, rest="")).kind == "promote"
+    assert promotion.verdict(replace(f, archive_blocker="")).kind == "promote"
 
 
 def server(position: WalPosition) -> ServerStatus:
@@ -193,8 +193,8 @@ def reader(report: FollowerReport) -> SourceArchive:
         config=told(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
     )
     archive = SourceArchive(instance)
-    archive._told, archive._told_at = report, time.monotonic()
-    archive._asked = archive._told_at - 30
+    archive._report, archive._reported_at = report, time.monotonic()
+    archive._promotion_requested_at = archive._reported_at - 30
     return archive
 
 
@@ -218,19 +218,19 @@ def reader(report: FollowerReport) -> SourceArchive:
     ],
 )
 def test_what_a_forced_promotion_waits_for(report: FollowerReport, waits_for: str) -> None:
-    said = reader(report).unfinished(server(HERE), wanted=True)
+    said = reader(report).promotion_blocker(server(HERE), wanted=True)
     assert waits_for in said
     assert bool(said) is bool(waits_for)
 
 
 async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
     archive = reader(FollowerReport(timeline=2))
-    archive._asked -= 3600
+    archive._promotion_requested_at -= 3600
     fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
-    archive._instance.server = FakeServer(fill=fill)  # type: ignore[assignment]  # all it needs
+    archive._instance.server = FakeServer(replace_with=fill)  # type: ignore[assignment]  # all it needs
     with pytest.raises(Unavailable):
         await archive.copy("7", lambda _: None)
-    assert archive.unfinished(server(HERE), wanted=True), "the reader has yet to begin"
+    assert archive.promotion_blocker(server(HERE), wanted=True), "the reader has yet to begin"
 
 
 @pytest.mark.parametrize("forced", [False, True])
@@ -239,7 +239,10 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 ) -> None:
     wish = {"enabled": False, "promotion": "forced"} if forced else {}
     follower, clone = follows(monkeypatch, replica={**BOTH, **wish})
-    follower._says, follower._by_archive = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))), True
+    follower._source_status, follower._by_archive = (
+        source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))),
+        True,
+    )
     await follower._decide(FOLLOWS)
     assert clone.await_count == forced
     assert ("the rewind starts when orders-rw.prod.svc responds" in follower._error) is not forced
@@ -248,11 +251,17 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     follower, _ = follows(monkeypatch, replica=BOTH)
     follower._instance.standby.following = follower.key
-    follower._says, follower._streamed = source.SourceStatus("7", 2, (Switch(2, 1, 100),)), boottime() - 2 * GONE_AFTER
-    follower.archive._told, follower.archive._told_at = FollowerReport(error="The key is wrong."), time.monotonic()
+    follower._source_status, follower._streamed_at = (
+        source.SourceStatus("7", 2, (Switch(2, 1, 100),)),
+        boottime() - 2 * GONE_AFTER,
+    )
+    follower.archive._report, follower.archive._reported_at = (
+        FollowerReport(error="The key is wrong."),
+        time.monotonic(),
+    )
     await follower._decide(FOLLOWS)
     assert follower._error == "The key is wrong."
-    follower.archive._told = FollowerReport()
+    follower.archive._report = FollowerReport()
     await follower._decide(FOLLOWS)
     assert "responds but sends no WAL" in follower._error
 
@@ -264,7 +273,7 @@ def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollo
         lease=FOLLOWS,
         postgres=PostgresState(system_identifier="7"),
         position=AsyncMock(return_value=HERE),
-        not_by_a_copy=lambda _: "",
+        data_discard_blocker=lambda _: "",
         standby=StandbyState(following=None),
     )
     follower, clone = SourceFollower(instance), AsyncMock()
@@ -285,10 +294,10 @@ async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) 
         server=server,
     )
     archive = SourceArchive(instance)
-    await archive._look()
+    await archive._poll()
     assert spool.exists()
     instance.lease = replace(FOLLOWS, mode="alone")
-    await archive._look()
+    await archive._poll()
     assert not spool.exists()
 
 

@@ -44,21 +44,21 @@ def test_anything_else_is_a_standby_that_nothing_was_tried_on(doc: dict[str, obj
 
 def test_a_damaged_file_holds_up_no_repair(tmp_path: Path) -> None:
     files = MemberFiles(tmp_path / "member")
-    assert files.doctor() is None
-    files.write_doctor(asdict(RepairHistory(failed=2)))
-    assert _parse(files.doctor()) == RepairHistory(failed=2)
+    assert files.repair_history() is None
+    files.write_repair_history(asdict(RepairHistory(failed=2)))
+    assert _parse(files.repair_history()) == RepairHistory(failed=2)
     (tmp_path / "member" / DOCTOR).write_text("{")
-    assert files.doctor() is None
-    files.write_doctor(asdict(RepairHistory(failed=3)))
-    assert _parse(files.doctor()) == RepairHistory(failed=3)
+    assert files.repair_history() is None
+    files.write_repair_history(asdict(RepairHistory(failed=3)))
+    assert _parse(files.repair_history()) == RepairHistory(failed=3)
 
 
 async def test_what_a_clock_that_was_ahead_has_written_is_of_now(tmp_path: Path) -> None:
     files = MemberFiles(tmp_path / "member")
-    files.write_doctor(asdict(RepairHistory("NoStream", ("attach",), tried_at=time.time() + 1e6)))
+    files.write_repair_history(asdict(RepairHistory("NoStream", ("attach",), tried_at=time.time() + 1e6)))
     instance: Any = FakeInstance(files=files, kube=None, env=SimpleNamespace(node="n", instance="orders-2"))
     nothing: Any = None
-    case = await ReplicaRepair(instance, again=nothing, stop=nothing, clone=nothing)._known_case()
+    case = await ReplicaRepair(instance, again=nothing, stop=nothing, clone=nothing)._load_history()
     assert case.tried == ("attach",)
     assert case.tried_at <= time.time()
 

@@ -32,7 +32,7 @@ class Standby:
         monkeypatch.setattr(module, "boottime", lambda: self.now)
 
         async def replay() -> ReplayStatus:
-            return ReplayStatus(paused=self.paused, patience_ms=30_000, works=self.works, at_end=self.at_end)
+            return ReplayStatus(paused=self.paused, max_delay_ms=30_000, replaying=self.works, at_end=self.at_end)
 
         async def lacking() -> tuple[str, ...]:
             return self.lacks
@@ -48,12 +48,12 @@ class Standby:
             volume=VolumeState(space=Space()),
             delay=delay,
             standby=StandbyState(frozen_since=0),
-            server=FakeServer(replay=replay, lacking=lacking),
+            server=FakeServer(replay_status=replay, settings_below_primary=lacking),
             kube=None,
             env=SimpleNamespace(node="n", instance="orders-2"),
         )
-        self.doctor = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)
-        self.doctor._source = PrimaryReport("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
+        self.repair = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)
+        self.repair._source = PrimaryReport("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
 
     async def looks(self, seconds: int, replayed: int, received: int | None, *, pace: int) -> str | None:
         """What is found after so many looks, one a second."""
@@ -65,9 +65,9 @@ class Standby:
                 position=position, replayed_lsn=replayed * MIB, receiver=self.receiver,
                 received_lsn=None if received is None else received * MIB,
             )  # fmt: skip
-            await self.doctor._look(status, self.now)
-        found = diagnose(self.doctor._signs)
-        return found.ailment if found is not None else None
+            await self.repair._observe(status, self.now)
+        found = diagnose(self.repair._observation)
+        return found.fault if found is not None else None
 
 
 async def test_a_standby_that_still_replays_what_is_here_is_not_ill(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,8 +113,10 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so(monkeypatch: pyte
     late.receiver = None  # while replay is paused PostgreSQL starts no other
     for received, ailment in ((950, "NoStream"), (800, "WalMissing")):
         assert await late.looks(30, received, received, pace=0) == ailment
-        found = diagnose(late.doctor._signs)
+        found = diagnose(late.repair._observation)
         assert found is not None
-        assert choose_repair(found, RepairHistory(), late.doctor._signs, 1e9).remedy == "wait", "a restart would resume"
+        assert choose_repair(found, RepairHistory(), late.repair._observation, 1e9).repair == "wait", (
+            "a restart would resume"
+        )
     late.lacks = ("max_connections",)
     assert await late.looks(62, 100, 950, pace=0) == "ReplayPaused", "PostgreSQL itself paused it, until a restart"

@@ -34,12 +34,12 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
     server = FakeServer(
         stop=AsyncMock(return_value=True),
         rewind=AsyncMock(return_value=REFUSED),
-        awaits_checkpoint=AsyncMock(return_value=""),
+        rewind_blocker=AsyncMock(return_value=""),
     )
     instance: Any = FakeInstance(
         server=server,
         control=asyncio.Lock(),
-        wanted_stop=nullcontext,
+        intentional_stop=nullcontext,
         lease=None,
         me=Member("orders-2", "b"),
         kube=None,
@@ -50,7 +50,7 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
 
 
 async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follower) -> None:
-    rewinds = follower.doctor.rewinds
+    rewinds = follower.repair.rewinds
     for _ in range(REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1"), "the standby starts again at once, and can vote"
         assert not rewinds.failed
@@ -65,7 +65,7 @@ async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follo
 async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
     instance: Any = follower._instance
     instance.epoch_heard = instance.election.promised = 0
-    instance.position, instance.not_by_a_copy = AsyncMock(), lambda _: ""
+    instance.position, instance.data_discard_blocker = AsyncMock(), lambda _: ""
     lease: Any = SimpleNamespace(epoch=5)
     monkeypatch.setattr(follow.attach, "verdict", lambda _: SimpleNamespace(kind="rewind", why="past the fork"))
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 0
@@ -82,15 +82,15 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
     instance.__dict__.update(
         delay=3600, addresses={"orders-1": "10.0.0.1"}, config=None,
         lease=SimpleNamespace(holder=HOLDER, mode="quorum", promoting=None),
-        look=AsyncMock(return_value=SimpleNamespace(receiver=None)),
+        poll_postgres=AsyncMock(return_value=SimpleNamespace(receiver=None)),
     )  # fmt: skip
     monkeypatch.setattr(follow, "apply_config", AsyncMock())
     monkeypatch.setattr(follow, "standby_gate_state", lambda _: "open")
     decide = AsyncMock(return_value=0.0)
-    relay = SimpleNamespace(look=lambda *_, **__: None, source=lambda *to: to)
+    relay = SimpleNamespace(poll_postgres=lambda *_, **__: None, source=lambda *to: to)
     follower.__dict__.update(_decide=decide, _relay=relay)
-    monkeypatch.setattr(follower.doctor, "examine", AsyncMock(return_value=None))
-    follower.doctor._signs = replace(follower.doctor._signs, held=True)
+    monkeypatch.setattr(follower.repair, "examine", AsyncMock(return_value=None))
+    follower.repair._observation = replace(follower.repair._observation, held=True)
     await follower.step()
     assert not decide.await_count
     assert instance.report.reason == "replay was paused manually, so the replica is left unchanged"
@@ -102,9 +102,9 @@ async def test_what_fails_here_does(follower: Follower, unusable: bool, tries: i
         return_value=RewindResult(done=False, unusable=unusable)
     )
     for _ in range(tries):
-        assert not follower.doctor.rewinds.failed
+        assert not follower.repair.rewinds.failed
         await follower._rewind(HOLDER, "10.0.0.1")
-    assert follower.doctor.rewinds.failed
+    assert follower.repair.rewinds.failed
 
 
 @pytest.mark.parametrize(("promised", "attached"), [(5, 1), (6, 0)])
@@ -122,30 +122,30 @@ async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
         instance.election.promised = promised
     await attaching
     assert instance.server.following.attach.await_count == attached
-    follower._made_from = HOLDER
+    follower._copied_from = HOLDER
     assert (follower.first_upstream(lease) is not None) == bool(attached)
 
 
 async def test_the_server_runs_until_its_source_has_made_its_first_checkpoint(follower: Follower) -> None:
     server: Any = follower._instance.server
-    server.awaits_checkpoint.return_value = "too early"
+    server.rewind_blocker.return_value = "too early"
     for _ in range(2 * REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1")
-    assert not follower.doctor.rewinds.failed
+    assert not follower.repair.rewinds.failed
     assert server.stop.await_count == server.rewind.await_count == 0
-    assert follower.doctor.rewinds.pause(1000 * SECOND) == SOON / SECOND
+    assert follower.repair.rewinds.pause(1000 * SECOND) == SOON / SECOND
 
 
 async def test_nor_does_it_stop_for_a_source_that_is_gone(follower: Follower) -> None:
     server: Any = follower._instance.server
-    server.awaits_checkpoint.side_effect = Unavailable("orders-1 takes no connection")
+    server.rewind_blocker.side_effect = Unavailable("orders-1 takes no connection")
     for _ in range(REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1")
     assert server.stop.await_count == server.rewind.await_count == 0
-    assert not follower.doctor.rewinds.failed
+    assert not follower.repair.rewinds.failed
     for _ in range(2):  # it never will
         await follower._rewind(HOLDER, "10.0.0.1")
-    assert follower.doctor.rewinds.failed
+    assert follower.repair.rewinds.failed
 
 
 @pytest.mark.parametrize(("holder", "promised"), [("orders-1", 6), ("orders-3", 5)])
@@ -169,7 +169,7 @@ async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothin
 
 async def test_a_designated_primary_copies_a_source_that_never_lets_it_rewind() -> None:
     """The source is of somebody else's site, and sends WAL all the same."""
-    server = FakeServer(awaits_checkpoint=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
+    server = FakeServer(rewind_blocker=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {
         "_instance": FakeInstance(server=server), "_rewinds": Rewinds(refusals=REFUSALS),

@@ -26,7 +26,7 @@ def _instance(member: Member, **server: Any) -> Any:
     return FakeInstance(
         me=member,
         lease=LEASE,
-        feeds=True,
+        is_upstream=True,
         postgres=PostgresState(status=None, system_identifier="7"),
         volume=VolumeState(space=Space()),
         kube=None,
@@ -48,7 +48,7 @@ async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: 
     here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
     here.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.report_upstream(holder, B.instance)))
     follower = Follower(here)
-    follower.doctor._source = await upstream.request_upstream_report(here, A)
+    follower.repair._source = await upstream.request_upstream_report(here, A)
     monkeypatch.setattr(follow, "_reachable", AsyncMock(side_effect=Unavailable("so far")))
     with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has else "so far"):
         await follower.clone(LEASE, A)

@@ -24,7 +24,9 @@ async def test_it_is_told_once(left: int) -> None:
         disk.free, disk.ballast = disk.free + disk.ballast, 0
 
     reserve: Any = SimpleNamespace(
-        look=lambda: (236 * MB, disk.free * MB, disk.ballast * MB), release=release, keep_crumb=lambda: None
+        measure=lambda: (236 * MB, disk.free * MB, disk.ballast * MB),
+        release=release,
+        allocate_agent_reserve=lambda: None,
     )
     instance: Any = FakeInstance(
         volume=VolumeState(space=Space()),
@@ -33,16 +35,16 @@ async def test_it_is_told_once(left: int) -> None:
         lease=None,
         postgres=PostgresState(crashes=[]),
         report=StatusReport(warnings={}),
-        nudge=lambda: None,
+        wake_loop=lambda: None,
         env=SimpleNamespace(instance="orders-1"),
         server=FakeServer(postmaster=lambda: 1),
     )
     notices = AsyncMock()
     volume = DiskSpaceMonitor(instance, reserve, notices)
-    await volume.look()
+    await volume.poll()
     disk.free = left
-    await volume.look()
-    await volume.look()
+    await volume.poll()
+    await volume.poll()
     assert instance.volume.space.writes_stopped
     ((reason, message),) = (call.args for call in notices.warn.await_args_list)
     assert reason == "VolumeFull"

@@ -76,22 +76,22 @@ class Standby:
             report=StatusReport(reason=""),
             delay=0,
             leases=SimpleNamespace(renewal_seen=0),
-            routing=SimpleNamespace(leads_to=lambda *_: True),
+            routing=SimpleNamespace(routes_to=lambda *_: True),
             volume=VolumeState(space=Space()),
-            server=FakeServer(started_with=main(huge_pages="on"), startup=lambda: ("", 0.0)),
+            server=FakeServer(started_with=main(huge_pages="on"), startup_process=lambda: ("", 0.0)),
             files=MemberFiles(folder / "member"),
             env=SimpleNamespace(instance="orders-2", node="n"),
             kube=None,
             peers=SimpleNamespace(post=AsyncMock()),
         )
-        self.doctor = ReplicaRepair(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
-        monkeypatch.setattr(self.doctor._notices, "warn", AsyncMock())
+        self.repair = ReplicaRepair(self.instance, again=AsyncMock(), stop=AsyncMock(), clone=self.clone)
+        monkeypatch.setattr(self.repair._events, "warn", AsyncMock())
 
     async def starts(self, seconds: int) -> int:
         """How often it is started within that time, unless it is copied."""
         tried, until = 0, self.now + seconds * SECOND
         while self.now < until and not self.clone.called:
-            pause = await self.doctor.examine(None)
+            pause = await self.repair.examine(None)
             self.now += int((pause or 0.1) * SECOND)
             if pause is None:
                 tried += 1
@@ -108,9 +108,9 @@ async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
     assert standby.instance.standby.diagnosis["ailment"] == "SettingsFail"
     assert standby.instance.standby.diagnosis["why"] == "PostgreSQL has failed to start since huge_pages changed"
     standby.instance.postgres.crashes.append((standby.now, False))
-    assert await standby.doctor.examine(None) == 5
+    assert await standby.repair.examine(None) == 5
     standby.instance.config = object()
-    assert await standby.doctor.examine(None) is None, "they were corrected: it starts at once"
+    assert await standby.repair.examine(None) is None, "they were corrected: it starts at once"
 
 
 async def test_one_that_ran_with_them_has_another_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

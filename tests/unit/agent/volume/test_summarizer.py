@@ -23,7 +23,7 @@ class World:
             server_role="standby",
             busy="",
             settings=SettingsState(summarizer_enabled=True),
-            nudge=lambda: None,
+            wake_loop=lambda: None,
             report=StatusReport(warnings={}),
             server=FakeServer(summarizer_failed=self._failed),
         )
@@ -35,7 +35,7 @@ class World:
 
     async def look(self, after: int = 30 * SECOND) -> bool:
         self.now += after
-        await self.summarizer.look()
+        await self.summarizer.poll()
         on: bool = self.instance.settings.summarizer_enabled
         return on
 
@@ -97,7 +97,7 @@ class Stop:
         self.doors: list[str] = []
         self.stopping = ExitStack()
         self.instance: Any = FakeInstance(
-            server=FakeServer(summarizer_failed=self._failed, summarizer_gone=self._gone),
+            server=FakeServer(summarizer_failed=self._failed, wait_for_summarizer_exit=self._gone),
             settings=SettingsState(summarizer_enabled=True),
             gate=GateState(state=door),
         )
@@ -113,9 +113,9 @@ class Stop:
         if self.gone is not None:
             raise self.gone
 
-    async def _apply(self, instance: Any, names: str, *, door: str) -> None:
+    async def _apply(self, instance: Any, names: str, *, gate: str) -> None:
         assert not instance.settings.summarizer_enabled
-        self.doors.append(door)
+        self.doors.append(gate)
 
     async def quiet(self) -> None:
         await summarizer.disable_for_shutdown(self.instance, "", self.stopping)

@@ -45,13 +45,13 @@ class Primary:
             primary=PrimaryState(switchover={}),
             postgres=PostgresState(crashes=[]),
             report=StatusReport(warnings={}),
-            nudge=lambda: None,
+            wake_loop=lambda: None,
             env=SimpleNamespace(instance="orders-1"),
             server=server,
             peers=SimpleNamespace(get=AsyncMock(return_value={"disk": disk})),
         )
         reserve: Any = SimpleNamespace(
-            look=lambda: (100 * GB, self.free * GB, 0), make=lambda _: None, keep_crumb=lambda: None
+            measure=lambda: (100 * GB, self.free * GB, 0), make=lambda _: None, allocate_agent_reserve=lambda: None
         )
         self.volume = DiskSpaceMonitor(instance, reserve, AsyncMock())
 
@@ -60,7 +60,7 @@ class Primary:
             file.truncate(size * GB)
 
     async def moved(self) -> bool:
-        await self.volume.look()
+        await self.volume.poll()
         return self.moves.await_count > 0
 
 
@@ -96,5 +96,5 @@ async def test_a_query_that_keeps_them_does_after_a_while(primary: Primary) -> N
 async def test_files_that_go_in_this_moment_count_as_room(primary: Primary, monkeypatch: pytest.MonkeyPatch) -> None:
     """The volume is looked at first, and then the files are not there any more."""
     looks = iter([1, 41])
-    monkeypatch.setattr(primary.volume._reserve, "look", lambda: (100 * GB, next(looks) * GB, 0))
+    monkeypatch.setattr(primary.volume._reserve, "measure", lambda: (100 * GB, next(looks) * GB, 0))
     assert not await primary.moved()

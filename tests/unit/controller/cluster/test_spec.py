@@ -54,5 +54,5 @@ def test_cascading_replicas_replace_no_pod_and_change_nothing_for_others() -> No
     assert "cascading" not in json.loads(config(blueprint(), "orders-1")["data"][KEY])
     told = ClusterConfig.parse(json.loads(config(asked, "orders-1")["data"][KEY]))
     assert told.cascading == {"orders-4": "orders-2"}
-    assert told.wish.nonvoting == desired_cluster(asked).nonvoting == ("orders-4",)
+    assert told.desired_quorum.nonvoting == desired_cluster(asked).nonvoting == ("orders-4",)
     assert told.number == 1

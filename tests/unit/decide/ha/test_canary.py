@@ -14,7 +14,7 @@ from matriarch.agent.primary import demotion
 from matriarch.agent.primary.canary import Canary
 from matriarch.agent.state import GateState, PostgresState, PrimaryState, StatusReport
 from matriarch.common.errors import Unavailable
-from matriarch.decide.ha.canary import AT_THE_DOOR, DEADLINE, EVERY, CanaryFacts, verdict
+from matriarch.decide.ha.canary import CLOSED_GATE_DELAY, DEADLINE, EVERY, CanaryFacts, verdict
 from tests.unit.support.agent_fakes import FakeInstance
 
 S = 1_000_000_000
@@ -61,7 +61,7 @@ def test_who_is_tried_and_from_when_on(instance: dict[str, Any], watched: str) -
     assert not canary._is_watched(NOW)
     vars(made).update({"server_role": "primary"} | instance)
     assert canary._is_watched(NOW + 1) == (watched == "from the start")
-    assert canary._is_watched(NOW + AT_THE_DOOR) == (watched != "never")
+    assert canary._is_watched(NOW + CLOSED_GATE_DELAY) == (watched != "never")
 
 
 async def test_a_hang_that_nobody_can_take_over_from_is_told_until_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:

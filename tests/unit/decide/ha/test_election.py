@@ -42,7 +42,7 @@ HALF = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)
 
 
 def voter(sight: LeaderLiveness = SILENT, **facts: object) -> Voter:
-    return replace(Voter(me=B, lease=LEASED, promised=5, sight=sight), **facts)  # type: ignore[arg-type]
+    return replace(Voter(me=B, lease=LEASED, promised=5, liveness=sight), **facts)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def voter(sight: LeaderLiveness = SILENT, **facts: object) -> Voter:
         pytest.param(voter(), 5, False, id="not above the Lease"),
         pytest.param(voter(promised=7), 6, False, id="a higher epoch is promised"),
         pytest.param(voter(promised=6), 6, True, id="the same epoch again is the same answer"),
-        pytest.param(voter(unable="cloning"), 6, False, id="a clone that is not complete is not counted"),
+        pytest.param(voter(blocker="cloning"), 6, False, id="a clone that is not complete is not counted"),
         pytest.param(voter(me=Member("orders-2", "other")), 6, False, id="another incarnation is nobody"),
         pytest.param(voter(lease=replace(LEASED, mode="alone", voters=(), k=0)), 6, False, id="nobody follows alone"),
         pytest.param(
@@ -102,7 +102,7 @@ def test_may_stand(candidate: Candidate, yes: bool) -> None:
 
 
 ASYNC = replace(LEASED, mode="async", k=0, wal=WalPosition(2, 1000), lineage=(Switch(2, 1, 500),), claimed=2)
-CLEAN = replace(ASYNC, clean_stop=CleanStop(2, 1000), heir=C)
+CLEAN = replace(ASYNC, clean_stop=CleanStop(2, 1000), switchover_target=C)
 FENCED = replace(FRESH, fenced=5)
 
 

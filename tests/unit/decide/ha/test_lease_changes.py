@@ -81,7 +81,7 @@ def test_reclaim_goes_above_every_promise_and_changes_nothing_else() -> None:
     again = lease_changes.reclaimed(state, [9, 7], "n")
     assert again.epoch == 10
     assert (again.holder, again.voters, again.k, again.claimed) == (A, (B, C), 1, 2)
-    assert again.heir is None
+    assert again.switchover_target is None
     assert again.clean_stop is None
 
 
@@ -184,7 +184,7 @@ def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None
         lease_changes.taken_over(held, B, 6, WalPosition(2, 500), "n")
     with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.complete_switchover(
-            replace(held, heir=B, clean_stop=CleanStop(2, 900)), 6, WalPosition(2, 1000), "n"
+            replace(held, switchover_target=B, clean_stop=CleanStop(2, 900)), 6, WalPosition(2, 1000), "n"
         )
     with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.set_switchover_target(held, B, CleanStop(2, 900))

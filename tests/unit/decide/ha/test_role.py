@@ -47,11 +47,11 @@ ASYNC = replace(HELD, mode="async", k=0)
 SINGLE = replace(HELD, mode="alone", voters=(), k=0)
 FOLLOWS = replace(SINGLE, mode="follow")
 RUNS = facts(lease=replace(HELD, epoch=4, holder=B, voters=(A, C)), lease_fresh=False, authority=0)
-CRASHED = facts(server="stopped", authority=0, api_away=True, settled=True, following=1)
+CRASHED = facts(server="stopped", authority=0, api_unavailable=True, settled=True, following=1)
 TAKEN = replace(ELECTED, holder=B, voters=(A, C))
 BACK = facts(me=replace(A, incarnation="b" * 12), server="stopped", lease=SINGLE, authority=0)
 OLD = "the volume is older than what was acknowledged here"
-HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 100))
+HEIR = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 100))
 
 
 @pytest.mark.parametrize(
@@ -72,20 +72,24 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
             facts(lease=HELD_BACK, me=None, data="none", server="stopped"), "wait", id="a restore is to fill it"
         ),
         pytest.param(
-            facts(lease=HELD_BACK, server="stopped", filled_by="r1"), "wait", id="it did, and nobody said so yet"
+            facts(lease=HELD_BACK, server="stopped", current_restore="r1"), "wait", id="it did, and nobody said so yet"
         ),
         pytest.param(
             facts(lease=FILLED, me=None, data="none", server="stopped"), "wait", id="said to be filled, and empty"
         ),
         pytest.param(
-            facts(lease=FILLED, server="stopped", filled_by="r0"), "wait", id="filled by another restore, long ago"
+            facts(lease=FILLED, server="stopped", current_restore="r0"),
+            "wait",
+            id="filled by another restore, long ago",
         ),
         pytest.param(facts(lease=FILLED, server="stopped"), "wait", id="data that no restore made"),
         pytest.param(
-            facts(lease=FILLED, data="standby", server="stopped", filled_by="r1"), "wait", id="a copy not at its end"
+            facts(lease=FILLED, data="standby", server="stopped", current_restore="r1"),
+            "wait",
+            id="a copy not at its end",
         ),
         pytest.param(
-            facts(lease=FILLED, server="stopped", system_identifier="8", filled_by="r1"),
+            facts(lease=FILLED, server="stopped", system_identifier="8", current_restore="r1"),
             "record-bootstrap",
             id="filled by the restore that the Lease names",
         ),
@@ -111,7 +115,7 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
             facts(server="stopped", authority=0, quiet_since=LATE - UNHEARD), "reclaim", id="and hears nobody at all"
         ),
         pytest.param(
-            facts(server="stopped", authority=0, told_since=LATE - LISTEN),
+            facts(server="stopped", authority=0, lease_known_since=LATE - LISTEN),
             "wait",
             id="the API server came back a moment ago, perhaps with an older Lease, and nobody was heard",
         ),
@@ -134,7 +138,12 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
         pytest.param(facts(server="stopped", fenced=5), "reclaim", id="said fenced, and nobody took over"),
         pytest.param(facts(server="stopped", fenced=4), "start-primary", id="fenced in an older epoch"),
         pytest.param(
-            facts(server="stopped", fenced=5, lease=replace(HELD, heir=B), quiet_since=LATE - SWITCHOVER_GRACE),
+            facts(
+                server="stopped",
+                fenced=5,
+                lease=replace(HELD, switchover_target=B),
+                quiet_since=LATE - SWITCHOVER_GRACE,
+            ),
             "reclaim",
             id="the heir is silent",
         ),
@@ -231,10 +240,12 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
             facts(lease=ASYNC, server="stopped", authority=0), "reclaim", id="async: crashed, started where it is"
         ),
         pytest.param(
-            facts(lease=ASYNC, server="stopped", authority=0, gives_way=True), "wait", id="async: it does not come up"
+            facts(lease=ASYNC, server="stopped", authority=0, yields_leadership=True),
+            "wait",
+            id="async: it does not come up",
         ),
-        pytest.param(facts(lease=ASYNC, gives_way=True), "lead", id="async: it serves"),
-        pytest.param(facts(server="stopped", authority=0, gives_way=True), "wait", id="it does not come up"),
+        pytest.param(facts(lease=ASYNC, yields_leadership=True), "lead", id="async: it serves"),
+        pytest.param(facts(server="stopped", authority=0, yields_leadership=True), "wait", id="it does not come up"),
         pytest.param(
             facts(authority=0, promise_heard=6), "reclaim", id="the agent restarted, and a voter promised more"
         ),
@@ -244,8 +255,8 @@ HEIR = replace(HELD, heir=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 10
         pytest.param(replace(CRASHED, fenced=5), "reclaim", id="said fenced: that is final"),
         pytest.param(replace(CRASHED, promise_heard=6), "reclaim", id="a voter promised a higher epoch"),
         pytest.param(replace(CRASHED, promised=6), "reclaim", id="this one did"),
-        pytest.param(replace(CRASHED, beside=("r1",)), "reclaim", id="a Restore brought other data"),
-        pytest.param(replace(CRASHED, api_away=False), "reclaim", id="the API server answers"),
+        pytest.param(replace(CRASHED, staged_restores=("r1",)), "reclaim", id="a Restore brought other data"),
+        pytest.param(replace(CRASHED, api_unavailable=False), "reclaim", id="the API server answers"),
         pytest.param(replace(CRASHED, lease_fresh=False), "wait", id="the agent ended as well"),
         pytest.param(replace(CRASHED, lease=ASYNC), "reclaim", id="async: only the Lease keeps a holder"),
         pytest.param(replace(CRASHED, lease=SINGLE, single=True, following=0), "start-primary", id="a single instance"),
@@ -290,26 +301,38 @@ GONE = {"server": "stopped", "data": "none", "me": None, "system_identifier": ""
         pytest.param(facts(lease=SUSPENDED, me=B, instance="orders-2", server="standby"), "halt", id="a standby"),
         pytest.param(facts(lease=SUSPENDED, server="stopped"), "wait", id="it stopped"),
         pytest.param(facts(lease=SUSPENDED, server="stopped", authority=0, promised=9), "wait", id="no reclaim"),
-        pytest.param(facts(lease=SUSPENDED, server="stopped", beside=("r1",)), "wait", id="prepared, and not said"),
+        pytest.param(
+            facts(lease=SUSPENDED, server="stopped", staged_restores=("r1",)), "wait", id="prepared, and not said"
+        ),
         pytest.param(facts(lease=SUSPENDED, **GONE), "wait", id="a volume that is lost is not cloned now"),
-        pytest.param(facts(lease=REPLACED, server="stopped", beside=("r1",)), "exchange", id="it counts"),
-        pytest.param(facts(lease=REPLACED, beside=("r1",)), "halt", id="it counts, and something still runs"),
-        pytest.param(facts(lease=REPLACED, beside=("r1",), **GONE), "exchange", id="killed between the two renames"),
+        pytest.param(facts(lease=REPLACED, server="stopped", staged_restores=("r1",)), "exchange", id="it counts"),
+        pytest.param(facts(lease=REPLACED, staged_restores=("r1",)), "halt", id="it counts, and something still runs"),
         pytest.param(
-            facts(lease=REPLACED, server="stopped", beside=("r1",), lease_fresh=False), "wait", id="only a copy says so"
+            facts(lease=REPLACED, staged_restores=("r1",), **GONE), "exchange", id="killed between the two renames"
         ),
         pytest.param(
-            facts(lease=REPLACED, server="stopped", beside=("r1",), epoch_heard=6), "wait", id="a peer knows better"
+            facts(lease=REPLACED, server="stopped", staged_restores=("r1",), lease_fresh=False),
+            "wait",
+            id="only a copy says so",
         ),
-        pytest.param(facts(lease=REPLACED, server="stopped", beside=("r0",)), "wait", id="that of another restore"),
+        pytest.param(
+            facts(lease=REPLACED, server="stopped", staged_restores=("r1",), epoch_heard=6),
+            "wait",
+            id="a peer knows better",
+        ),
+        pytest.param(
+            facts(lease=REPLACED, server="stopped", staged_restores=("r0",)), "wait", id="that of another restore"
+        ),
         pytest.param(facts(lease=REPLACED, server="stopped"), "wait", id="said to be there, and it is not"),
         pytest.param(facts(lease=REPLACED, **GONE), "wait", id="never initdb"),
         pytest.param(
-            facts(lease=REPLACED, server="stopped", filled_by="r1", system_identifier="9"),
+            facts(lease=REPLACED, server="stopped", current_restore="r1", system_identifier="9"),
             "record-bootstrap",
             id="exchanged, and not recorded",
         ),
-        pytest.param(facts(lease=REPLACED, server="stopped", filled_by="r1", data="standby"), "wait", id="a standby's"),
+        pytest.param(
+            facts(lease=REPLACED, server="stopped", current_restore="r1", data="standby"), "wait", id="a standby's"
+        ),
         pytest.param(facts(lease=REPLACED, me=B, instance="orders-2", server="stopped"), "wait", id="another begins"),
         pytest.param(
             facts(lease=NEWER, me=B, instance="orders-2", server="stopped", authority=0), "clone", id="of before"
@@ -336,7 +359,7 @@ GONE = {"server": "stopped", "data": "none", "me": None, "system_identifier": ""
                 lease_fresh=False,
                 authority=0,
                 server="stopped",
-                beside=("r1",),
+                staged_restores=("r1",),
             ),
             "wait",
             id="by the copy on its volume no single instance chooses between two",
@@ -374,7 +397,8 @@ any_facts = st.builds(
     lease=st.sampled_from(
         [None, NEW, HELD, ELECTED, HEIR, TAKEN, replace(HELD, holder=B, voters=(A, C)), SUSPENDED, REPLACED, NEWER]
     ),
-    filled_by=st.sampled_from(["", "r0", "r1"]), beside=st.sampled_from([(), ("r0",), ("r1",), ("r0", "r1")]),
+    current_restore=st.sampled_from(["", "r0", "r1"]),
+    staged_restores=st.sampled_from([(), ("r0",), ("r1",), ("r0", "r1")]),
     lease_fresh=st.booleans(), system_identifier=st.sampled_from(["", "7", "8"]), authority=st.integers(0, 6),
     promised=st.integers(0, 7), promise_heard=st.integers(0, 7), fenced=st.integers(0, 5), single=st.booleans(),
     now=st.just(LATE), quiet_since=st.sampled_from([0, LATE]), claiming=st.booleans(),
@@ -399,7 +423,7 @@ def test_nothing_starts_as_primary_but_what_the_lease_names_right_after_an_own_s
         assert f.data in ("none", "broken") or (f.lease is not None and f.system_identifier in f.lease.replaced)
     if f.lease is not None and f.lease.epoch and f.lease.filling is not None:
         assert step.kind in ("halt", "wait", "exchange", "record-bootstrap")
-        assert step.kind != "exchange" or ("r1" in f.beside and f.lease.filling.done and f.server == "stopped")
-        assert step.kind != "record-bootstrap" or f.filled_by == "r1"
+        assert step.kind != "exchange" or ("r1" in f.staged_restores and f.lease.filling.done and f.server == "stopped")
+        assert step.kind != "record-bootstrap" or f.current_restore == "r1"
     if f.server == "primary" and f.lease is not None and f.lease.epoch and f.lease.holder != f.me:
         assert step.kind in ("depose", "wait", "halt")

@@ -19,7 +19,7 @@ LEASE = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, lineage=(Switch(3, 1, 100),), claimed=3,
     wal=WalPosition(3, 900),
 )  # fmt: skip
-GONE = VolumeFacts(LEASE, timeline=3, reaches=False)
+GONE = VolumeFacts(LEASE, timeline=3, has_lease_wal=False)
 
 
 @pytest.mark.parametrize(
@@ -27,9 +27,9 @@ GONE = VolumeFacts(LEASE, timeline=3, reaches=False)
     [
         pytest.param(GONE, "its WAL had reached", id="a snapshot of some minutes ago"),
         pytest.param(
-            replace(GONE, timeline=1, reaches=True), "on timeline 1, but was on 3", id="from before a failover"
+            replace(GONE, timeline=1, has_lease_wal=True), "on timeline 1, but was on 3", id="from before a failover"
         ),
-        pytest.param(replace(GONE, reaches=True), "", id="a crash, or a checkpoint since"),
+        pytest.param(replace(GONE, has_lease_wal=True), "", id="a crash, or a checkpoint since"),
         pytest.param(replace(GONE, timeline=4), "", id="promoted since the renewal"),
         pytest.param(replace(GONE, lease=replace(LEASE, wal=None)), "", id="nothing was told yet"),
         pytest.param(replace(GONE, lease=replace(LEASE, promoting=Promotion(4, 3, 800))), "", id="broken off"),

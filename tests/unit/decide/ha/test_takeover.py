@@ -21,7 +21,7 @@ from matriarch.decide.ha.takeover import SECOND, SILENCE, OtherInstance, Takeove
 from matriarch.decide.ha.transitions import IllegalTransition, LeaseSnapshot, lease_event
 from matriarch.decide.ha.voters import DesiredQuorum, standby_names
 from matriarch.decide.verdict import Readiness
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.postgres.timeline import Switch, WalPosition
 from tests.unit.support.cluster_world import World, world
 
@@ -51,7 +51,7 @@ MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
             "name orders-3 instead",
         ),
         (replace(MAY, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
-        (replace(MAY, unable="orders-2 is cloning"), "orders-2 is cloning: wait"),
+        (replace(MAY, blocker="orders-2 is cloning"), "orders-2 is cloning: wait"),
         (replace(MAY, silent=SILENCE - 1), "retry in 1 s"),
         (replace(MAY, silent=4 * SECOND), "retry in 11 s"),
         (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
@@ -98,7 +98,7 @@ def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
     forced = lease_changes.force_takeover(QUORUM, B, 9, AT, "n")
     wish = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
-    assert standby_names(forced, wish) == NOBODY
+    assert standby_names(forced, wish) == UNSATISFIABLE
     assert standby_names(forced, replace(wish, required=False)) == ""
 
 

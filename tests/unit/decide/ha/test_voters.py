@@ -26,7 +26,7 @@ from matriarch.decide.ha.voters import (
     standby_names,
 )
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 M = [Member(f"orders-{i}", f"{i:012x}") for i in range(1, 7)]
 A, B, C, D, E = M[:5]
@@ -280,7 +280,7 @@ def test_names_are_empty_in_mode_async_on_the_holder_alone() -> None:
     asynchronous = state("async", (B, C), 0)
     assert standby_names(asynchronous, THREE) == "", "also while the spec asks for quorum: the Lease counts (I7)"
     assert standby_names(state(), ASYNC_WISH) == f'ANY 1 ("{B}", "{C}")'
-    assert names_if_elected(asynchronous, B) == NOBODY, "a Lease of quorum may come before the election"
+    assert names_if_elected(asynchronous, B) == UNSATISFIABLE, "a Lease of quorum may come before the election"
     assert names_if_elected(state(), B) == f'ANY 1 ("{A}", "{C}")'
 
 

@@ -16,7 +16,7 @@ from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.standby.connection_probe import ConnectionProbe
 from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
-from matriarch.decide.instance.frozen import BELIEVED_FOR, KNOCK_EVERY, SECOND
+from matriarch.decide.instance.frozen import BELIEVED_FOR, PROBE_EVERY, SECOND
 from tests.unit.agent.election.test_late_replay import END, herd_of, primary, sender
 from tests.unit.agent.primary.test_destinations import ADDRESSES, _Peers, _sender, _told
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
@@ -31,10 +31,10 @@ class Postmaster(FakeServer):
     def __init__(self, ran: Callable[[int], Turns], *, listens: bool = True) -> None:
         self.now, self.knocks, self._ran, self._listens = 0, 0, ran, listens
 
-    def turns(self) -> Turns:
+    def context_switches(self) -> Turns:
         return self._ran(self.now)
 
-    def knock(self) -> bool:
+    def probe_postmaster(self) -> bool:
         self.knocks += self._listens
         return self._listens
 
@@ -43,7 +43,7 @@ class Postmaster(FakeServer):
         said, knocks = [0], ConnectionProbe(FakeInstance(server=self, server_role=role))  # type: ignore[arg-type]
         while self.now < seconds * SECOND:
             self.now += int(every * SECOND)
-            if bool(since := knocks.look(self.now)) != bool(said[-1]):
+            if bool(since := knocks.poll(self.now)) != bool(said[-1]):
                 said.append(since)
         return said
 
@@ -58,7 +58,7 @@ def stopped(now: int) -> Turns:
 
 def test_one_that_stands_still_is_known_within_seconds_and_until_it_goes_on() -> None:
     _, since, well = Postmaster(stopped).looks(200)
-    assert STOPPED <= since <= STOPPED + KNOCK_EVERY
+    assert STOPPED <= since <= STOPPED + PROBE_EVERY
     assert well == 0
 
 
@@ -88,7 +88,7 @@ def test_a_machine_that_stood_still_says_nothing() -> None:
     knocks = ConnectionProbe(FakeInstance(server=paused, server_role="standby"))  # type: ignore[arg-type]
     for at in (10, 10.5, 999.9, 1000.4):
         paused.now = int(at * SECOND)
-        assert knocks.look(paused.now) == 0
+        assert knocks.poll(paused.now) == 0
 
 
 def test_it_costs_one_connection_in_five_seconds() -> None:
@@ -104,7 +104,7 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
     nothing, peers = AsyncMock(return_value=[]), _Peers()
     peers.says = {"lets_in": True}
     server = FakeServer(
-        member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
+        member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
     )
     holder: Any = FakeInstance(
         config=SimpleNamespace(instances=tuple(ADDRESSES), delays={}),
@@ -112,24 +112,24 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
         peers=peers,
         primary=PrimaryState(frozen_replicas={}),
         lease=SimpleNamespace(voters=(B, C)),
-        feeds=True,
+        is_upstream=True,
         server=server,
         postgres=PostgresState(status=None),
-        leases=SimpleNamespace(away=False),
+        leases=SimpleNamespace(api_unavailable=False),
         volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
     )
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
     readers, streams = ReadableReplicas(holder), (_sender("orders-2"), _sender("orders-3"))
     await _told(readers, *streams)
-    assert readers.among(streams) == {"orders-2", "orders-3"}
+    assert readers.readable(streams) == {"orders-2", "orders-3"}
     for ends in ("it says so", "it is silent"):
         await upstream.report_upstream(holder, "orders-2", frozen=True)
-        assert readers.among(streams) == {"orders-3"}
+        assert readers.readable(streams) == {"orders-3"}
         if ends == "it says so":
             await upstream.report_upstream(holder, "orders-2")
         else:
             now += BELIEVED_FOR
-        assert readers.among(streams) == {"orders-2", "orders-3"}
+        assert readers.readable(streams) == {"orders-2", "orders-3"}
 
 
 async def test_it_is_no_heir() -> None:
@@ -166,12 +166,12 @@ async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_whe
         addresses={"orders-2": "10.0.0.2"},
         primary=PrimaryState(frozen_replicas={}),
         lease=SimpleNamespace(voters=()),
-        feeds=True,
+        is_upstream=True,
         postgres=PostgresState(status=None),
-        leases=SimpleNamespace(away=away),
+        leases=SimpleNamespace(api_unavailable=away),
         volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
         server=FakeServer(
-            member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0), has_tablespaces=nothing
+            member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
     )
     await upstream.report_upstream(holder, "orders-2", address="10.0.0.22")

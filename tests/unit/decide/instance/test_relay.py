@@ -58,16 +58,18 @@ BY_OTHERS = replace(LEASE, epoch=6, holder=C, voters=(A, B))
 @pytest.mark.parametrize(
     ("look", "at_once"),
     [
-        pytest.param(replace(LOOK, told=None), False, id="its agent does not answer"),
-        pytest.param(replace(LOOK, told=replace(WELL, upstream="")), False, id="it gets no WAL"),
-        pytest.param(replace(LOOK, told=replace(WELL, upstream="orders-3")), False, id="it gets WAL from another"),
-        pytest.param(replace(LOOK, told=replace(WELL, epoch=4)), False, id="it has not heard of this epoch"),
-        pytest.param(replace(LOOK, told=replace(WELL, lsn=LSN - SEGMENT_SIZE)), False, id="it was set back"),
-        pytest.param(replace(LOOK, told=replace(WELL, member=replace(B, incarnation="new"))), True, id="it was copied"),
-        pytest.param(replace(LOOK, told=replace(WELL, member=C)), True, id="another one is named"),
+        pytest.param(replace(LOOK, status=None), False, id="its agent does not answer"),
+        pytest.param(replace(LOOK, status=replace(WELL, upstream="")), False, id="it gets no WAL"),
+        pytest.param(replace(LOOK, status=replace(WELL, upstream="orders-3")), False, id="it gets WAL from another"),
+        pytest.param(replace(LOOK, status=replace(WELL, epoch=4)), False, id="it has not heard of this epoch"),
+        pytest.param(replace(LOOK, status=replace(WELL, lsn=LSN - SEGMENT_SIZE)), False, id="it was set back"),
+        pytest.param(
+            replace(LOOK, status=replace(WELL, member=replace(B, incarnation="new"))), True, id="it was copied"
+        ),
+        pytest.param(replace(LOOK, status=replace(WELL, member=C)), True, id="another one is named"),
         pytest.param(replace(LOOK, lease=BY_OTHERS), True, id="another primary, of which it has not heard"),
         pytest.param(
-            replace(LOOK, lease=BY_OTHERS, told=replace(WELL, epoch=6, upstream="orders-3")),
+            replace(LOOK, lease=BY_OTHERS, status=replace(WELL, epoch=6, upstream="orders-3")),
             True,
             id="another primary, which it follows already",
         ),
@@ -88,8 +90,10 @@ def test_a_relay_is_left(look: RelayObservation, *, at_once: bool) -> None:
     "look",
     [
         pytest.param(LOOK, id="all is well"),
-        pytest.param(replace(LOOK, told=replace(WELL, epoch=6, upstream="orders-3")), id="the Lease here is the older"),
-        pytest.param(replace(LOOK, lease=replace(LEASE, epoch=6), told=replace(WELL, epoch=6)), id="reclaimed"),
+        pytest.param(
+            replace(LOOK, status=replace(WELL, epoch=6, upstream="orders-3")), id="the Lease here is the older"
+        ),
+        pytest.param(replace(LOOK, lease=replace(LEASE, epoch=6), status=replace(WELL, epoch=6)), id="reclaimed"),
         pytest.param(replace(LOOK, silent_since=START), id="the stream begins"),
         pytest.param(replace(LOOK, lsn=LSN + 1), id="a little less than here, by when it was asked"),
     ],
@@ -99,7 +103,7 @@ def test_a_relay_is_kept(look: RelayObservation) -> None:
 
 
 def test_a_relay_that_starts_its_agent_again_is_kept() -> None:
-    way = walk(BY_RELAY, replace(LOOK, told=None), PATIENCE // SECOND - 1)
+    way = walk(BY_RELAY, replace(LOOK, status=None), PATIENCE // SECOND - 1)
     later = replace(LOOK, now=START + PATIENCE)
     assert walk(way, later, 60) == BY_RELAY
 
@@ -123,14 +127,14 @@ def test_who_fails_again_and_again_is_gone_back_to_ever_later_within_a_bound() -
     assert waited == [61, 121, 241, 481, 601, 601, 601, 601]
     assert max(waited) <= LONGEST // SECOND + 1
     way = update_relay_state(way, replace(LOOK, now=now + CALM_FOR))
-    assert way.left == 0, "it was well for long"
+    assert way.departures == 0, "it was well for long"
 
 
 def test_a_relay_that_comes_and_goes_is_not_well() -> None:
     way = RelayState()
     for second in range(0, 600, 20):
         way = walk(way, replace(LOOK, now=START + second * SECOND), 18)
-        way = update_relay_state(way, replace(LOOK, now=START + (second + 19) * SECOND, told=None))
+        way = update_relay_state(way, replace(LOOK, now=START + (second + 19) * SECOND, status=None))
         assert way.relay is None
 
 
@@ -150,7 +154,7 @@ def test_whose_turn_it_is(wanted: str, own: str, voters: tuple[Member, ...], bef
     assert choose_relay(wanted, own, replace(LEASE, voters=voters), before) == relay
 
 
-SAYS = Cascading(epoch=5, timeline=3, upstream="orders-2", lsn=LSN, lets_in=True)
+SAYS = Cascading(epoch=5, timeline=3, upstream="orders-2", lsn=LSN, accepts_clients=True)
 
 
 @pytest.mark.parametrize(

@@ -50,37 +50,37 @@ ROWS: list[tuple[str, StandbyObservation, str | None]] = [
     ("paused by a person a moment ago", replace(WELL, paused_since=_ago(50), replay_still_since=_ago(90)), None),
     ("paused and forgotten", replace(WELL, paused_since=_ago(61)), "ReplayPaused"),
     ("replay stands", replace(WELL, replay_still_since=_ago(301)), "ReplayStuck"),
-    ("readers may be patient", replace(WELL, replay_still_since=_ago(400), reader_patience=250 * SECOND), None),
-    ("readers may be patient for ever", replace(WELL, replay_still_since=_ago(9999), reader_patience=None), None),
-    ("three crashes", replace(WELL, server="stopped", ends=(_ago(19), _ago(6), _ago(3))), None),
-    ("four crashes", replace(WELL, server="stopped", ends=(_ago(13), _ago(9), _ago(6), _ago(3))), "CrashLoop"),
-    ("four crashes at once", replace(WELL, server="stopped", ends=(_ago(9), _ago(8), _ago(7), _ago(6))), None),
+    ("readers may be patient", replace(WELL, replay_still_since=_ago(400), max_replay_delay=250 * SECOND), None),
+    ("readers may be patient for ever", replace(WELL, replay_still_since=_ago(9999), max_replay_delay=None), None),
+    ("three crashes", replace(WELL, server="stopped", crashes=(_ago(19), _ago(6), _ago(3))), None),
+    ("four crashes", replace(WELL, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3))), "CrashLoop"),
+    ("four crashes at once", replace(WELL, server="stopped", crashes=(_ago(9), _ago(8), _ago(7), _ago(6))), None),
     (
         "no start with new settings",
-        replace(WELL, server="stopped", ends=(_ago(2), _ago(1)), changed=("x",)),
+        replace(WELL, server="stopped", crashes=(_ago(2), _ago(1)), changed=("x",)),
         "SettingsFail",
     ),
     (
         "nor after many",
-        replace(WELL, server="stopped", ends=(_ago(13), _ago(9), _ago(6), _ago(3)), changed=("x",)),
+        replace(WELL, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3)), changed=("x",)),
         "SettingsFail",
     ),
     (
         "one end with new settings may be anything",
-        replace(WELL, server="stopped", ends=(_ago(1),), changed=("x",)),
+        replace(WELL, server="stopped", crashes=(_ago(1),), changed=("x",)),
         None,
     ),
-    ("four old crashes", replace(WELL, server="stopped", ends=(_ago(400), _ago(390), _ago(380), _ago(370))), None),
+    ("four old crashes", replace(WELL, server="stopped", crashes=(_ago(400), _ago(390), _ago(380), _ago(370))), None),
     ("recovers slowly", replace(WELL, server="starting", start_still_since=_ago(100)), None),
     ("never consistent", replace(WELL, server="starting", start_still_since=_ago(601)), "NeverConsistent"),
     (
         "it streams, and its source is quiet",
-        replace(WELL, server="starting", start_still_since=_ago(601), receives=True),
+        replace(WELL, server="starting", start_still_since=_ago(601), has_wal_receiver=True),
         None,
     ),
     (
         "needs WAL to start that is gone",
-        replace(WELL, server="starting", start_sleeps_since=_ago(13), wanted_lsn=0x2000000),
+        replace(WELL, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x2000000),
         "WalMissing",
     ),
     (
@@ -90,14 +90,14 @@ ROWS: list[tuple[str, StandbyObservation, str | None]] = [
     ),
     (
         "waits for WAL that is there",
-        replace(WELL, server="starting", start_sleeps_since=_ago(13), wanted_lsn=0x3000000),
+        replace(WELL, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x3000000),
         None,
     ),
     ("an unreadable directory", replace(WELL, server="stopped", unreadable_since=_ago(31)), "DataUnreadable"),
     ("full and well", replace(WELL, space=FULL), None),
     (
         "full and down explains the crashes",
-        replace(WELL, server="stopped", space=FULL, ends=(_ago(1),) * 5),
+        replace(WELL, server="stopped", space=FULL, crashes=(_ago(1),) * 5),
         "VolumeFull",
     ),
     ("full and no stream", replace(WELL, no_stream_since=_ago(1), space=FULL), "VolumeFull"),
@@ -107,19 +107,19 @@ ROWS: list[tuple[str, StandbyObservation, str | None]] = [
 @pytest.mark.parametrize(("what", "signs", "ailment"), ROWS, ids=[r[0] for r in ROWS])
 def test_diagnosis(what: str, signs: StandbyObservation, ailment: str | None) -> None:
     found = diagnose(signs)
-    assert (found.ailment if found else None) == ailment
+    assert (found.fault if found else None) == ailment
     assert found is None or len(found.why) > 10
 
 
 @pytest.mark.parametrize("ailment", LADDERS)
-def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: replica_repair.Ailment) -> None:
+def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: replica_repair.Fault) -> None:
     found, case, now, begun = Diagnosis(ailment, "why"), RepairHistory(), 1e9, []
     for _ in range(40):
         treatment = choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), now)
-        if treatment.remedy != "wait":
-            begun.append((treatment.remedy, now))
-            case = replica_repair.record_repair(case, found, treatment.remedy, now)
-            if treatment.remedy == "clone":
+        if treatment.repair != "wait":
+            begun.append((treatment.repair, now))
+            case = replica_repair.record_repair(case, found, treatment.repair, now)
+            if treatment.repair == "clone":
                 case = replica_repair.clone_finished(replica_repair.clone_begun(case, now), now)
         now += 10
     light = list(dict.fromkeys(r for r, _ in begun if r != "clone"))  # room is looked for again after a while
@@ -135,45 +135,45 @@ def test_what_a_copy_would_not_mend_is_never_answered_with_one() -> None:
 
 
 def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
-    signs = replace(WELL, paused_since=_ago(61), lacks=("max_connections",))
+    signs = replace(WELL, paused_since=_ago(61), settings_below_primary=("max_connections",))
     found = diagnose(signs)
     assert found is not None
     assert found.why == "its replay is paused because the primary has a higher max_connections"
     case, now = RepairHistory(), 1e9
     for _ in range(4):
-        assert choose_repair(found, case, signs, now).remedy == "restart"
+        assert choose_repair(found, case, signs, now).repair == "restart"
         case = replica_repair.record_repair(case, found, "restart", now)
-        assert choose_repair(found, case, signs, now + 59).remedy == "wait", "it gets its time"
+        assert choose_repair(found, case, signs, now + 59).repair == "wait", "it gets its time"
         now += 61
-    assert choose_repair(found, case, replace(signs, lacks=()), now).remedy == "resume-replay"
+    assert choose_repair(found, case, replace(signs, settings_below_primary=()), now).repair == "resume-replay"
 
 
 def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loop() -> None:
     ends: list[int] = []
     now, gaps = NOW, []
-    while (found := diagnose(replace(WELL, now=now, server="stopped", ends=tuple(ends)))) is None:
+    while (found := diagnose(replace(WELL, now=now, server="stopped", crashes=tuple(ends)))) is None:
         pause = replica_repair.start_pause(ends, now)
         gaps.append(pause / SECOND)
         now += pause
         ends.append(now)
     assert gaps == [0, 0, 0.5, 1, 2, 4, 5]
-    assert found.ailment == "CrashLoop"
+    assert found.fault == "CrashLoop"
     assert replica_repair.start_pause(ends, now + replica_repair.CRASHES_WITHIN + 1) == 0
 
 
 def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() -> None:
     found, case = Diagnosis("NoConnections", ""), RepairHistory()
-    assert choose_repair(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).remedy == "wait"
+    assert choose_repair(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).repair == "wait"
     for _ in range(2):
-        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).remedy == "carry-on"
+        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).repair == "carry-on"
         case = replica_repair.record_repair(case, found, "carry-on", 1e9)
-        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(30)), 1e9 + 10).remedy == "restart"
+        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(30)), 1e9 + 10).repair == "restart"
         case = replica_repair.record_healthy(case, 1e9 + 11)
 
 
 def test_another_ailment_begins_at_the_light_end() -> None:
     case = replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
-    assert choose_repair(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).remedy == "end-readers"
+    assert choose_repair(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).repair == "end-readers"
 
 
 def test_who_was_well_for_long_begins_anew_but_copies_are_remembered() -> None:
@@ -205,9 +205,9 @@ def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
     case = replica_repair.clone_begun(
         replica_repair.record_repair(RepairHistory(), found, "attach", 1e9 + year), 1e9 + year
     )
-    assert choose_repair(found, case, WELL, 1e9 + 15).remedy == "wait"
+    assert choose_repair(found, case, WELL, 1e9 + 15).repair == "wait"
     case = replica_repair.clamp_timestamps(case, 1e9)
-    assert choose_repair(found, case, WELL, 1e9 + 15).remedy == "restart-receiver"
+    assert choose_repair(found, case, WELL, 1e9 + 15).repair == "restart-receiver"
     assert replica_repair.clone_pause(case, 1e9) == 10
     made = replica_repair.clamp_timestamps(replica_repair.clone_finished(case, 1e9 + year), 1e9)
     assert replica_repair.clone_pause(made, 1e9) == 300
@@ -229,10 +229,10 @@ def test_the_only_voter_that_streams_is_not_taken_away() -> None:
     alone = replace(WELL, source=replace(SOURCE, others=0), replay_still_since=_ago(400))
     case = RepairHistory("ReplayStuck", ("end-readers", "restart"), 1.0)
     found = Diagnosis("ReplayStuck", "")
-    assert choose_repair(found, case, alone, 1e9).remedy == "wait"
-    assert choose_repair(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).remedy == "clone"
-    assert choose_repair(found, case, replace(alone, voter=False), 1e9).remedy == "clone"
-    assert choose_repair(found, case, WELL, 1e9).remedy == "clone"
+    assert choose_repair(found, case, alone, 1e9).repair == "wait"
+    assert choose_repair(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).repair == "clone"
+    assert choose_repair(found, case, replace(alone, voter=False), 1e9).repair == "clone"
+    assert choose_repair(found, case, WELL, 1e9).repair == "clone"
 
 
 @pytest.mark.parametrize(
@@ -244,13 +244,13 @@ def test_the_only_voter_that_streams_is_not_taken_away() -> None:
         ("ReceiverStuck", "restart"),  # commits wait for it in any case
     ],
 )
-def test_nor_is_it_restarted_while_it_acknowledges(ailment: replica_repair.Ailment, remedy: str) -> None:
+def test_nor_is_it_restarted_while_it_acknowledges(ailment: replica_repair.Fault, remedy: str) -> None:
     """It would have to replay all that is here before it acknowledges again."""
     case = RepairHistory(ailment, LADDERS[ailment][:1], 1.0)
     ill = replace(WELL, frozen_since=_ago(60))
     alone = replace(ill, source=replace(SOURCE, others=0))
-    assert choose_repair(Diagnosis(ailment, ""), case, alone, 1e9).remedy == remedy
-    assert choose_repair(Diagnosis(ailment, ""), case, ill, 1e9).remedy == "restart"
+    assert choose_repair(Diagnosis(ailment, ""), case, alone, 1e9).repair == remedy
+    assert choose_repair(Diagnosis(ailment, ""), case, ill, 1e9).repair == "restart"
 
 
 def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> None:
@@ -259,10 +259,10 @@ def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> 
         RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0),
         replace(WELL, no_stream_since=_ago(300)),
     )
-    alone = replace(ill, rest=1, source=replace(SOURCE, others=0))
-    assert choose_repair(Diagnosis("NoStream", ""), case, alone, 1e9).remedy == "wait"
-    assert choose_repair(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).remedy == "clone"
-    assert choose_repair(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).remedy == "clone", (
+    alone = replace(ill, other_voters=1, source=replace(SOURCE, others=0))
+    assert choose_repair(Diagnosis("NoStream", ""), case, alone, 1e9).repair == "wait"
+    assert choose_repair(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).repair == "clone"
+    assert choose_repair(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).repair == "clone", (
         "it can't vote as it is"
     )
 
@@ -271,7 +271,7 @@ def test_no_copy_from_a_primary_that_does_not_answer() -> None:
     treatment = choose_repair(
         Diagnosis("CrashLoop", ""), RepairHistory(), replace(WELL, server="stopped", source=None), 1e9
     )
-    assert treatment.remedy == "wait"
+    assert treatment.repair == "wait"
     assert "does not answer" in treatment.why
 
 
@@ -292,7 +292,7 @@ _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
         StandbyObservation,
         now=st.just(NOW),
         server=st.sampled_from(["stopped", "starting", "standby"]),
-        ends=st.lists(_INSTANT, max_size=8).map(tuple),
+        crashes=st.lists(_INSTANT, max_size=8).map(tuple),
         unreadable_since=_INSTANT,
         start_still_since=_INSTANT,
         no_stream_since=_INSTANT,
@@ -323,8 +323,8 @@ def test_a_voter_that_commits_wait_for_is_never_copied_and_nobody_without_a_prim
     found = diagnose(signs)
     if found is None:
         return
-    case = RepairHistory(found.ailment, LADDERS[found.ailment], now - 1e6)
-    if choose_repair(found, case, signs, now).remedy == "clone":
+    case = RepairHistory(found.fault, LADDERS[found.fault], now - 1e6)
+    if choose_repair(found, case, signs, now).repair == "clone":
         assert not signs.needed
         assert signs.source is not None
 
@@ -333,4 +333,4 @@ def test_who_takes_no_connections_and_streams_is_counted_on() -> None:
     """Commits wait for it: a new copy would stop all writes for as long as it takes."""
     alone = replace(WELL, server="starting", source=replace(SOURCE, others=0))
     assert not alone.needed
-    assert replace(alone, receives=True).needed
+    assert replace(alone, has_wal_receiver=True).needed

@@ -24,18 +24,21 @@ T = 1000 * SECOND
 @pytest.mark.parametrize(
     ("facts", "wanted"),
     [
-        (ShutdownFacts(now=T, ended=T, led_here=T, others=2), True),  # clients are still led here
-        (ShutdownFacts(now=T + SECOND, ended=T, led_here=T + SECOND, others=2), True),
+        (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=2), True),  # clients are still led here
+        (ShutdownFacts(now=T + SECOND, ended=T, last_routed_here=T + SECOND, others=2), True),
         (
-            ShutdownFacts(now=T + AFTER_MOVE - 1, ended=T, led_here=T, others=2),
+            ShutdownFacts(now=T + AFTER_MOVE - 1, ended=T, last_routed_here=T, others=2),
             True,
         ),  # no more, but some kube-proxy may
-        (ShutdownFacts(now=T + AFTER_MOVE, ended=T, led_here=T, others=2), False),
-        (ShutdownFacts(now=T, ended=T, led_here=0, others=2), False),  # it never led
-        (ShutdownFacts(now=T, ended=T, led_here=T - AFTER_MOVE, others=2), False),
-        (ShutdownFacts(now=T + LONGEST, ended=T, led_here=T + LONGEST, others=2), False),  # nobody took over
-        (ShutdownFacts(now=T, ended=T, led_here=T, others=1), False),  # the successor waits for this pod's next start
-        (ShutdownFacts(now=T, ended=T, led_here=T, others=0), False),
+        (ShutdownFacts(now=T + AFTER_MOVE, ended=T, last_routed_here=T, others=2), False),
+        (ShutdownFacts(now=T, ended=T, last_routed_here=0, others=2), False),  # it never led
+        (ShutdownFacts(now=T, ended=T, last_routed_here=T - AFTER_MOVE, others=2), False),
+        (ShutdownFacts(now=T + LONGEST, ended=T, last_routed_here=T + LONGEST, others=2), False),  # nobody took over
+        (
+            ShutdownFacts(now=T, ended=T, last_routed_here=T, others=1),
+            False,
+        ),  # the successor waits for this pod's next start
+        (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=0), False),
     ],
 )
 def test_it_stays(facts: ShutdownFacts, wanted: bool) -> None:
@@ -44,12 +47,12 @@ def test_it_stays(facts: ShutdownFacts, wanted: bool) -> None:
 
 @given(st.integers(0, 20 * SECOND), st.integers(0, 20 * SECOND), st.integers(0, 5))
 def test_staying_has_an_end(since: int, led: int, others: int) -> None:
-    if should_delay_exit(ShutdownFacts(now=T + since, ended=T, led_here=T + led, others=others)):
+    if should_delay_exit(ShutdownFacts(now=T + since, ended=T, last_routed_here=T + led, others=others)):
         assert since < LONGEST
 
 
 def _instance(led_here: Any) -> Any:
-    return FakeInstance(routing=SimpleNamespace(led_here=led_here))
+    return FakeInstance(routing=SimpleNamespace(last_routed_here=led_here))
 
 
 async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,7 +111,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
     async def forever(*_: Any) -> None:
         await asyncio.Event().wait()
 
-    part = SimpleNamespace(keep=forever, watch=forever, close=nothing, start=nothing, run=forever)
+    part = SimpleNamespace(run=forever, watch=forever, close=nothing, start=nothing)
     part.source_archive = part
     for name in (
         "Canary",
@@ -132,7 +135,7 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
         return ()
 
     made.instance = FakeInstance(  # type: ignore[assignment]
-        terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(kept=kept)
+        terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(replaced=kept)
     )
     made.loop = made.api = part  # type: ignore[assignment]
     made.work = set()

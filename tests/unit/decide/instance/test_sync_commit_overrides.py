@@ -49,8 +49,8 @@ async def test_the_primary_says_it_where_commits_wait_and_its_rounds_stay_calm()
 
     for state, said in ((QUORUM, 1), (ALONE, 0)):
         stage = Stage(state, asynchronous=False)
-        stage.postgres.lowered, stage.postgres.admit = lowered, admit  # type: ignore[attr-defined]
+        stage.postgres.lowered, stage.postgres.grant_connect = lowered, admit  # type: ignore[attr-defined]
         await stage.begin()
-        await stage.leadership._lowered()
+        await stage.leadership._check_sync_commit_overrides()
         assert len(stage.instance.primary.sync_commit_warnings) == said
         assert stage.instance.report.warnings == {}, "with one of these the rounds would come twice as often for ever"

@@ -112,8 +112,8 @@ def test_only_so_many_tokens_are_remembered() -> None:
 
 
 def test_a_demotion_ends_the_voters_and_keeps_the_timelines() -> None:
-    down = following.demoted(replace(PRIMARY, heir=B), 6, TOKEN, "n")
-    assert (down.mode, down.holder, down.voters, down.k, down.heir) == ("follow", A, (), 0, None)
+    down = following.demoted(replace(PRIMARY, switchover_target=B), 6, TOKEN, "n")
+    assert (down.mode, down.holder, down.voters, down.k, down.switchover_target) == ("follow", A, (), 0, None)
     assert (down.lineage, down.claimed, down.opened) == (PRIMARY.lineage, PRIMARY.claimed, False)
     assert down.site is not None
     assert token.decode(down.site.demoted) == TOKEN

@@ -220,7 +220,8 @@ def test_somebody_stands_in_the_end(at: dict[Member, WalPosition]) -> None:
 BY_TOKEN = PromotionRequest(enabled=False, token=TEXT)
 FORCED = PromotionRequest(enabled=False, forced=True)
 FOR_ONE = PromotionRequest(
-    enabled=False, token=token.encode(replace(TOKEN, heir="dr-rw.example.com", heirs=("old", "one")))
+    enabled=False,
+    token=token.encode(replace(TOKEN, successor_host="dr-rw.example.com", successor_ca_ids=("old", "one"))),
 )
 
 
@@ -277,13 +278,13 @@ def test_when_it_may_be_promoted(given_: dict[str, object], kind: str, said: str
 
 def test_a_promotion_that_is_allowed_can_be_written_and_is_not_asked_for_again() -> None:
     for wish in (BY_TOKEN, FORCED):
-        found = wants(wish=wish)
+        found = wants(request=wish)
         state = promoted(FOLLOWS, 6, HERE, "n", found.token)
-        assert wants(lease=state, wish=wish).kind == "none"
+        assert wants(lease=state, request=wish).kind == "none"
         settled = replace(state, promoting=None, lineage=(*LINE, Switch(state.claimed, 2, 620)))
         own = Token("7", state.claimed, 900, state.claimed, "prod/dr", "n2")
         down = demoted(settled, 7, own, "n")
-        again = wants(lease=down, wish=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950)
+        again = wants(lease=down, request=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950)
         assert again.kind == "refuse"
 
 

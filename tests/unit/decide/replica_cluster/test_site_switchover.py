@@ -195,7 +195,7 @@ class World:
 
     def verdict(self, site: Site) -> promotion.PromotionDecision:
         return promotion.verdict(
-            promotion.PromotionFacts(site.known, site.wish, site.position, len(site.wal), authorities=(site.name,))
+            promotion.PromotionFacts(site.known, site.wish, site.position, len(site.wal), ca_ids=(site.name,))
         )
 
     def promote(self, site: Site) -> Iterator[None]:

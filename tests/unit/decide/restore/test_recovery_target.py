@@ -173,7 +173,7 @@ async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | N
         is_holder=given.get("is_holder", True),
         volume=VolumeState(archive=given.get("archive", {"error": ""})),
         env=SimpleNamespace(instance="orders-1"),
-        look=look,
+        poll_postgres=look,
         server=FakeServer(end_segment=end_segment),
     )
     api = Api.__new__(Api)

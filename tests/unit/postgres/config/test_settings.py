@@ -24,7 +24,7 @@ from matriarch.postgres.config.settings import (
     render_stream,
     slot_limit,
 )
-from matriarch.postgres.standby_names import NOBODY
+from matriarch.postgres.standby_names import UNSATISFIABLE
 
 
 def _render(settings: ServerSettings, floors: dict[str, int] | None = None) -> dict[str, str]:
@@ -165,7 +165,7 @@ def test_a_damaged_stream_file_is_refused(text: str) -> None:
 
 
 def test_the_default_rule_lets_nobody_acknowledge() -> None:
-    assert StreamSettings().standby_names == ServerSettings().standby_names == NOBODY
+    assert StreamSettings().standby_names == ServerSettings().standby_names == UNSATISFIABLE
 
 
 @pytest.mark.parametrize(("name", "value"), [("a b", "1"), ("x;y", "1"), ("x", "1\nfsync = off"), ("", "1")])

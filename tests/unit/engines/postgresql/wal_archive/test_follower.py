@@ -254,8 +254,8 @@ def test_a_first_timeline_has_no_line() -> None:
             True,
         ),  # what is refused did not go
         (FollowerProgress(streams=True, asked=0.0, failing=1e6, refusal="wrong key"), False),
-        (FollowerProgress(streams=False, asked=1e6, left=True), True),
-        (FollowerProgress(streams=False, asked=1e6, failing=1e6, left=True), False),
+        (FollowerProgress(streams=False, asked=1e6, diverged=True), True),
+        (FollowerProgress(streams=False, asked=1e6, failing=1e6, diverged=True), False),
     ],
 )
 def test_a_forced_promotion_takes_what_the_archive_has(facts: FollowerProgress, *, waits: bool) -> None:
