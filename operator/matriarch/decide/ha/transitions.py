@@ -39,71 +39,173 @@ EVENTS: Mapping[str, Event] = {
     e.name: e
     for e in (
         # Transitions of a member.
-        Event("start", _ALL, _RUNS, "the promise and the fence are those on the disk", ("agent_restart", "crash")),
-        Event("promise", _RUNS, _RUNS, "grows; above the Lease's epoch, or a holder's own (I3)", ("promise",)),
-        Event("fence", _RUNS, frozenset({"stopped"}), "at the epoch that it holds (S11)", ("switch_stop",)),
-        Event("depose", _RUNS, frozenset({"stopped"}), "another holds the Lease", ("depose",)),
+        Event(
+            "start",
+            _ALL,
+            _RUNS,
+            "The agent starts with the promise and the fence that are stored on its volume.",
+            ("agent_restart", "crash"),
+        ),
+        Event(
+            "promise",
+            _RUNS,
+            _RUNS,
+            "The promised epoch increases. It is above the Lease's epoch, or is the primary's own epoch (I3).",
+            ("promise",),
+        ),
+        Event(
+            "fence",
+            _RUNS,
+            frozenset({"stopped"}),
+            "The primary fences itself at the epoch that it holds (S11).",
+            ("switch_stop",),
+        ),
+        Event("depose", _RUNS, frozenset({"stopped"}), "Another member holds the Lease.", ("depose",)),
         Event(
             "start-primary",
             _RUNS,
             frozenset({"primary"}),
-            "the Lease names it, and it swapped after it was fenced (S11)",
+            "The Lease names this member, which has swapped the Lease since it was last fenced (S11).",
             ("start_primary",),
         ),
-        Event("start-standby", _RUNS, frozenset({"standby"}), "not the holder, or to be promoted", ("start_standby",)),
+        Event(
+            "start-standby",
+            _RUNS,
+            frozenset({"standby"}),
+            "The member does not hold the Lease, or is about to be promoted.",
+            ("start_standby",),
+        ),
         Event(
             "promote",
             frozenset({"stopped", "starting", "standby"}),
             frozenset({"primary"}),
-            "the Lease names it, nothing above its epoch is promised (I3)",
+            "The Lease names this member, which has promised no higher epoch (I3).",
             ("promote",),
         ),
         Event(
             "attach",
             _RUNS,
             frozenset({"standby", "starting"}),
-            "to the holder, nothing above its epoch is promised (I3), but in a replica cluster",
+            "The standby follows the Lease holder. Outside a replica cluster, it has promised no higher epoch (I3).",
             ("attach", "connect"),
         ),
         Event(
             "attach-source",
             _RUNS,
             frozenset({"standby", "starting"}),
-            "the designated primary of a replica cluster",
+            "The designated primary of a replica cluster follows the source.",
         ),
         # Transitions of the Lease, as a member observes them.
-        Event("bootstrap", _RUNS, _RUNS, "epoch 0 to 1, alone; of a replica cluster, follow"),
         Event(
-            "take", _RUNS, _RUNS, "a voter; S' = (S + old holder) - winner, same k; a new timeline (S2, I6)", ("take",)
+            "bootstrap", _RUNS, _RUNS, "Epoch 0 becomes 1, in mode `alone`, or in mode `follow` for a replica cluster."
         ),
-        Event("take-async", _RUNS, _RUNS, "a candidate, after the lease; the candidates as in a take; one promise"),
-        Event("take-alone", _RUNS, _RUNS, "a voter, for `preferred`; no voters any more (L5)"),
-        Event("force", _RUNS, _RUNS, "anybody, by a person's word; alone; what only others had is lost"),
-        Event("inherit", _RUNS, _RUNS, "the heir; S' as in a take", ("inherit",)),
-        Event("reclaim", _RUNS, _RUNS, "the holder; voters, k and timelines unchanged (L1)", ("reclaim",)),
-        Event("replace", _RUNS, _RUNS, "alone, on the data of another system that a Restore in place brought"),
-        Event("add", _RUNS, _RUNS, "one voter more, same k", ("want_add", "step_lease")),
-        Event("remove", _RUNS, _RUNS, "one voter less, at least k left", ("want_remove", "step_lease")),
-        Event("raise-k", _RUNS, _RUNS, "same voters, k not above their number", ("want_raise", "step_lease")),
-        Event("lower-k", _RUNS, _RUNS, "same voters, k at least 1", ("want_lower", "step_lease")),
-        Event("to-quorum", _RUNS, _RUNS, "voters and k where none were", ("want_quorum", "step_lease")),
-        Event("to-alone", _RUNS, _RUNS, "no voters", ("want_alone", "step_lease")),
-        Event("to-async", _RUNS, _RUNS, "candidates, and nobody is waited for"),
-        Event("heir", _RUNS, _RUNS, "a voter is named, voters and k unchanged", ("switch_name",)),
-        Event("history", _RUNS, _RUNS, "the claimed timeline is real"),
+        Event(
+            "take",
+            _RUNS,
+            _RUNS,
+            "A voter is elected. S' = (S + old holder) - winner, k is unchanged, and a new timeline is claimed (S2, "
+            "I6).",
+            ("take",),
+        ),
+        Event(
+            "take-async",
+            _RUNS,
+            _RUNS,
+            "A candidate is elected with one promise after the lease expires. The candidates change as in `take`.",
+        ),
+        Event(
+            "take-alone",
+            _RUNS,
+            _RUNS,
+            "With durability `preferred`, a voter is elected and continues without voters (L5).",
+        ),
+        Event(
+            "force",
+            _RUNS,
+            _RUNS,
+            "A user forces any member to take over, in mode `alone`. Writes that only other members had are lost.",
+        ),
+        Event(
+            "inherit",
+            _RUNS,
+            _RUNS,
+            "The switchover target takes the Lease. The voters change as in `take`.",
+            ("inherit",),
+        ),
+        Event(
+            "reclaim",
+            _RUNS,
+            _RUNS,
+            "The Lease holder raises the epoch. The voters, k and the timelines are unchanged (L1).",
+            ("reclaim",),
+        ),
+        Event(
+            "replace",
+            _RUNS,
+            _RUNS,
+            "A new epoch starts in mode `alone`, on another database system's data from an in-place Restore.",
+        ),
+        Event("add", _RUNS, _RUNS, "One voter is added, and k is unchanged.", ("want_add", "step_lease")),
+        Event("remove", _RUNS, _RUNS, "One voter is removed, and at least k remain.", ("want_remove", "step_lease")),
+        Event(
+            "raise-k",
+            _RUNS,
+            _RUNS,
+            "k increases, up to the number of voters. The voters are unchanged.",
+            ("want_raise", "step_lease"),
+        ),
+        Event(
+            "lower-k",
+            _RUNS,
+            _RUNS,
+            "k decreases, to no less than 1. The voters are unchanged.",
+            ("want_lower", "step_lease"),
+        ),
+        Event(
+            "to-quorum",
+            _RUNS,
+            _RUNS,
+            "The Lease enters mode `quorum`, with voters and k.",
+            ("want_quorum", "step_lease"),
+        ),
+        Event("to-alone", _RUNS, _RUNS, "The Lease enters mode `alone`, without voters.", ("want_alone", "step_lease")),
+        Event(
+            "to-async",
+            _RUNS,
+            _RUNS,
+            "The Lease enters mode `async`. It lists candidates, and commits wait for no replica.",
+        ),
+        Event(
+            "heir",
+            _RUNS,
+            _RUNS,
+            "A voter is named as the switchover target. The voters and k are unchanged.",
+            ("switch_name",),
+        ),
+        Event("history", _RUNS, _RUNS, "The claimed timeline is recorded as existing."),
         Event(
             "claim",
             _RUNS,
             _RUNS,
-            "the holder: a higher number, where a crash used its own up, or a copy of the Lease from before its"
-            " promotion made it a standby (I6)",
+            "The Lease holder claims a higher timeline, because a crash used up its claim or it started as a standby "
+            "from an older copy of the Lease (I6).",
         ),
         # Transitions of a replica cluster's Lease.
-        Event("designate", _RUNS, _RUNS, "another holder, timelines unchanged"),
-        Event("line", _RUNS, _RUNS, "the source is on another timeline"),
-        Event("site-promote", _RUNS, _RUNS, "the holder, from follow to alone; a new timeline (I6)"),
-        Event("site-demote", _RUNS, _RUNS, "the holder, to follow; no voters, timelines unchanged"),
-        Event("other", _RUNS, _RUNS, "nothing of all this"),
+        Event("designate", _RUNS, _RUNS, "Another member becomes the designated primary. The timelines are unchanged."),
+        Event("line", _RUNS, _RUNS, "The source has moved to another timeline."),
+        Event(
+            "site-promote",
+            _RUNS,
+            _RUNS,
+            "The Lease holder changes the mode from `follow` to `alone`, and claims a new timeline (I6).",
+        ),
+        Event(
+            "site-demote",
+            _RUNS,
+            _RUNS,
+            "The Lease holder changes the mode to `follow`. There are no voters, and the timelines are unchanged.",
+        ),
+        Event("other", _RUNS, _RUNS, "Any other change."),
     )
 }
 
@@ -156,13 +258,13 @@ def lease_event(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     if after.claimed < before.claimed:
         raise IllegalTransition(f"the claimed timeline goes back from {before.claimed} to {after.claimed} (I6)")
     if after.mode == "quorum" and not 1 <= after.k <= len(after.voters):
-        raise IllegalTransition(f"k {after.k} of {len(after.voters)} voters")
+        raise IllegalTransition(f"k = {after.k} is invalid for {len(after.voters)} voters")
     if after.mode == "alone" and (after.voters or after.k):
-        raise IllegalTransition("alone has no voters")
+        raise IllegalTransition("mode alone requires no voters and k = 0")
     if after.mode == "async" and (not after.voters or after.k):
-        raise IllegalTransition("async has candidates, and waits for none")
+        raise IllegalTransition("mode async requires candidates and k = 0")
     if after.holder and after.holder in after.voters:
-        raise IllegalTransition(f"{after.holder} is holder and voter")
+        raise IllegalTransition(f"{after.holder} is both the Lease holder and a voter")
     if "follow" in (before.mode, after.mode):
         return _of_replica_cluster(before, after)
     if after.epoch > before.epoch:
@@ -175,7 +277,7 @@ def lease_event(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
 def _of_replica_cluster(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     """Return the name of a transition into, within or out of mode `follow`."""
     if after.mode == "follow" and (after.voters or after.k or after.heir):
-        raise IllegalTransition("a replica cluster has neither voters nor an heir")
+        raise IllegalTransition("a replica cluster has neither voters nor a switchover target")
     if before.epoch == 0:
         if before.mode == after.mode and after.epoch in (0, 1):
             return "bootstrap" if after.epoch else "other"
@@ -208,7 +310,7 @@ def _of_new_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
             return "bootstrap"
         raise IllegalTransition(f"epoch 0 is followed by {after.epoch}, mode {after.mode}")
     if after.heir:
-        raise IllegalTransition("a new epoch has an heir")
+        raise IllegalTransition("a new epoch has a switchover target")
     if before.system and after.system != before.system:
         if after.mode == "alone":
             return "replace"
@@ -226,7 +328,7 @@ def _of_new_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
         raise IllegalTransition(f"{after.holder} took over by force in mode {after.mode}")
     inherits = after.holder == before.heir
     if not inherits and (before.mode == "alone" or after.holder not in before.voters):
-        raise IllegalTransition(f"{after.holder} was no voter of epoch {before.epoch}")
+        raise IllegalTransition(f"{after.holder} was not a voter in epoch {before.epoch}")
     successors = tuple(sorted({*before.voters, before.holder} - {after.holder})) if before.mode != "alone" else ()
     if (after.mode, after.voters, after.k) == (before.mode, successors, before.k):
         return "inherit" if inherits else "take-async" if before.mode == "async" else "take"
@@ -247,11 +349,11 @@ def _of_same_epoch(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
         return "claim"
     if after.lineage != before.lineage:
         if after.lineage and max(after.lineage) > after.claimed:
-            raise IllegalTransition("a timeline is real that nobody claimed (I6)")
+            raise IllegalTransition("the history has a timeline that was never claimed (I6)")
         return "history"
     if after.heir != before.heir:
         if after.heir and after.mode != "alone" and after.heir not in after.voters:
-            raise IllegalTransition(f"{after.heir} is heir and no voter")
+            raise IllegalTransition(f"the switchover target {after.heir} is not a voter")
         return "heir"
     return "other"
 
