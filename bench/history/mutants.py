@@ -40,8 +40,9 @@ MUTANTS: Mapping[str, tuple[Patch, ...]] = {
             '"", slots=[slot_name(m.instance) for m in synchronized_voters(lease)]',
         ),
         Patch(
-            "named = [str(v) for v in lease.voters if v in self.whole]\n",
-            'if self.fork:\n            return ""\n        named = [str(v) for v in lease.voters if v in self.whole]\n',
+            "named = [str(v) for v in lease.voters if v in self.gapless]\n",
+            'if self.fork:\n            return ""\n'
+            "        named = [str(v) for v in lease.voters if v in self.gapless]\n",
         ),
     ),
 }

@@ -15,11 +15,11 @@ from matriarch.agent.console import Console
 console = Console("supervisor")
 began = time.monotonic()
 for n in range(3000):
-    console.say(f"line {n} " + "x" * 100)
+    console.log(f"line {n} " + "x" * 100)
 lost = console.lost
 os.write(3, f"{lost} {time.monotonic() - began}".encode())
 sys.stdin.readline()
-console.say("last")
+console.log("last")
 """
 
 

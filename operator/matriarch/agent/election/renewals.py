@@ -106,7 +106,7 @@ async def keep_renewing(instance: Instance) -> None:
         ):
             continue
         if instance.server_role != "primary":
-            await instance.sync_heartbeat()  # heartbeats stop and resume as `gives_way` alternates
+            await instance.sync_heartbeat()  # heartbeats stop and resume as `yields_leadership` alternates
         if instance.server_role == "stopped" and not (lease.mode == "follow" and instance.busy):
             continue  # no server is running that a renewal would keep alive
         if instance.yields_leadership or (lease.mode == "follow" and boottime() - responsive_at > UNRESPONSIVE_LIMIT):

@@ -198,7 +198,7 @@ class Cloning:
         new = self._datadir.sibling("new")
         files.remove_tree(
             self._datadir.sibling("old")
-        )  # Otherwise settle() would rename a leftover `pgdata.old` to `pgdata`.
+        )  # Otherwise a restart would rename a leftover `pgdata.old` to `pgdata`.
         files.remove_tree(new)
         if self._handle.paths.pgdata.exists():
             files.rename_durably(self._handle.paths.pgdata, new)

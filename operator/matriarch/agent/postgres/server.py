@@ -6,8 +6,8 @@ are safe to retry. The agent writes with `synchronous_commit = local`, so it nev
 `Server` groups the operations into parts, such as `server.slots` and `server.quorum`. Each part has its own module and
 receives the parts that it depends on. The state that they share is in `server.handle`.
 
-The usual order of calls is `datadir.settle()`, `lifecycle.configure()`, then `datadir.initdb()` or `cloning.clone()`,
-then `lifecycle.start_primary()` or `lifecycle.start_standby()`.
+The usual order of calls is `datadir.recover_interrupted()`, `lifecycle.configure()`, then `datadir.initdb()` or
+`cloning.clone()`, then `lifecycle.start_primary()` or `lifecycle.start_standby()`.
 """
 
 from __future__ import annotations

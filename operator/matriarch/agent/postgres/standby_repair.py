@@ -90,7 +90,7 @@ class StandbyRepair:
         return () if control is None else lower_than_primary({r["name"]: r["value"] for r in rows}, control.critical)
 
     def probe_postmaster(self) -> bool:
-        """Probe the postmaster with an empty connection. See `Sessions.knock`."""
+        """Probe the postmaster with an empty connection. See `Sessions.probe_postmaster`."""
         return self._handle.sessions.probe_postmaster()
 
     def context_switches(self) -> tuple[int, int] | None:

@@ -46,9 +46,9 @@ async def run(
 ) -> ToolResult:
     """Run `argv` in its own process session, and pass each line of stderr to `on_line`.
 
-    Raise Unavailable after `timeout` seconds in total, or after `stall` seconds without a line on stderr (`_AT_LAST`
-    once the tool has reported completion). On a timeout or cancellation, the program and its children are killed before
-    the call ends.
+    Raise Unavailable after `timeout` seconds in total, or after `stall` seconds without a line on stderr
+    (`_FINAL_STALL_TIMEOUT` once the tool has reported completion). On a timeout or cancellation, the program and its
+    children are killed before the call ends.
     """
     process = await asyncio.create_subprocess_exec(
         *argv,

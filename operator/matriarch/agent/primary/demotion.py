@@ -130,7 +130,7 @@ async def depose(instance: Instance) -> None:
 async def stop(instance: Instance, why: str, *, timeout: float) -> None:
     """Do a fast shutdown and leave the Lease unchanged. `why` is reported as the reason for the closed gate.
 
-    The caller must hold `control` and be inside `wanted_stop`.
+    The caller must hold `control` and be inside `intentional_stop`.
     """
     was_primary = instance.server_role in ("primary", "starting") and instance.postgres.started_as_primary
     if was_primary:

@@ -77,7 +77,7 @@ class Summarizer:
             or instance.busy
             or not instance.settings.summarizer_enabled
         ):
-            return  # if `summarizes` is false here, a planned stop is in progress
+            return  # if the summarizer is disabled here, a planned stop is in progress
         before, self._failed = self._failed, await instance.server.repair.summarizer_failed()
         if not (before and self._failed and instance.settings.summarizer_enabled):
             return

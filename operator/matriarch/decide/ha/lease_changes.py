@@ -4,7 +4,7 @@ Each function returns the state that a compare-and-swap then writes. None of the
 invariants I1, I2, I6 and I8 are defined in `docs/protocol.md`.
 
     epoch 0 ── bootstrapped ──▶ epoch 1 ── voters_set, opened_set, history_recorded … (same epoch)
-        any epoch e ── taken_over / heir_takes / reclaimed ──▶ an epoch above every known promise
+        any epoch e ── taken_over / complete_switchover / reclaimed ──▶ an epoch above every known promise
         any epoch e ── forced_over ──▶ the same, at a user's request; writes that only others had are lost
         any epoch e ── suspended ──▶ all stopped ── filled, bootstrapped ──▶ a higher epoch, restored data
                                                  └─ resumed ──▶ the same epoch, original data

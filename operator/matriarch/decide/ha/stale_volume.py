@@ -42,14 +42,14 @@ def stale_reason(f: VolumeFacts) -> str:
     if not check_applies(lease):
         return ""
     if f.timeline < lease.timeline:
-        return _said(f"it is on timeline {f.timeline}, but was on {lease.timeline}")
+        return _message(f"it is on timeline {f.timeline}, but was on {lease.timeline}")
     # A position on an earlier timeline proves nothing, because the end of that timeline may legitimately be gone.
     if lease.wal is None or lease.wal.timeline < f.timeline or f.has_lease_wal:
         return ""
-    return _said(f"its WAL had reached {lease.wal}, but now ends earlier")
+    return _message(f"its WAL had reached {lease.wal}, but now ends earlier")
 
 
-def _said(fact: str) -> str:
+def _message(fact: str) -> str:
     return (
         f"the volume is older than the writes that this instance acknowledged: {fact}; a replica that has them "
         "all must take over"

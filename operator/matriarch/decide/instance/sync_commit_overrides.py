@@ -24,7 +24,7 @@ class SyncCommitOverride:
 
 def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
-    messages = [_said(each) for each in found[:MOST]]
+    messages = [_message(each) for each in found[:MOST]]
     if len(found) > MOST:
         messages.append(
             f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting have the same effect"
@@ -32,7 +32,7 @@ def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     return tuple(messages)
 
 
-def _said(found: SyncCommitOverride) -> str:
+def _message(found: SyncCommitOverride) -> str:
     if found.subscription:
         return (
             f"a failover may lose changes that subscription {found.subscription} of database {found.database} "

@@ -32,7 +32,7 @@ class PromotionFacts:
     """The state of the designated primary.
 
     `position` is the end of its WAL, and `replayed` is its replay LSN. `archive_blocker` is why the source's archive
-    may hold more WAL than that. `ca_ids` identifies this cluster's CAs; see `Token.heirs`.
+    may hold more WAL than that. `ca_ids` identifies this cluster's CAs; see `Token.successor_ca_ids`.
     """
 
     lease: LeaseState

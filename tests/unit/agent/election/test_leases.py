@@ -345,7 +345,7 @@ async def test_a_change_of_the_voters_may_land_until_something_newer_is_there(mo
         away.setattr(server, "get", lost)
         with pytest.raises(Unavailable):
             await mine.change(lambda s: lease_changes.reclaimed(s, [], "n"))
-        assert mine.away
+        assert mine.api_unavailable
         assert mine.settled, "the same may acknowledge and elect, whether it lands or not"
         with pytest.raises(Unavailable):
             await mine.change(lambda s: lease_changes.set_voters(s, "quorum", (B,), 1))
@@ -354,7 +354,7 @@ async def test_a_change_of_the_voters_may_land_until_something_newer_is_there(mo
     assert not mine.settled, "it is not there, and may still come"
     await mine.renew(no_voters=False)
     assert mine.settled
-    assert not mine.away
+    assert not mine.api_unavailable
 
 
 @pytest.mark.parametrize("lose", [0, 1])

@@ -87,7 +87,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
     monkeypatch.setattr(follow, "apply_config", AsyncMock())
     monkeypatch.setattr(follow, "standby_gate_state", lambda _: "open")
     decide = AsyncMock(return_value=0.0)
-    relay = SimpleNamespace(poll_postgres=lambda *_, **__: None, source=lambda *to: to)
+    relay = SimpleNamespace(poll=lambda *_, **__: None, source=lambda *to: to)
     follower.__dict__.update(_decide=decide, _relay=relay)
     monkeypatch.setattr(follower.repair, "examine", AsyncMock(return_value=None))
     follower.repair._observation = replace(follower.repair._observation, held=True)

@@ -42,7 +42,7 @@ def _instance(member: Member, **server: Any) -> Any:
 async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
     nothing = AsyncMock(return_value=[])
     holder = _instance(
-        A, member_slots=nothing, replication=nothing, oldest_wal=AsyncMock(return_value=0),
+        A, member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0),
         has_tablespaces=AsyncMock(return_value=has),
     )  # fmt: skip
     here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())

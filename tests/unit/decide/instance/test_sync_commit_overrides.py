@@ -49,7 +49,7 @@ async def test_the_primary_says_it_where_commits_wait_and_its_rounds_stay_calm()
 
     for state, said in ((QUORUM, 1), (ALONE, 0)):
         stage = Stage(state, asynchronous=False)
-        stage.postgres.lowered, stage.postgres.grant_connect = lowered, admit  # type: ignore[attr-defined]
+        stage.postgres.sync_commit_overrides, stage.postgres.grant_connect = lowered, admit  # type: ignore[attr-defined]
         await stage.begin()
         await stage.leadership._check_sync_commit_overrides()
         assert len(stage.instance.primary.sync_commit_warnings) == said
