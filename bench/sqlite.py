@@ -102,7 +102,8 @@ class Benchmark:
                     f"LOAD DATABASE FROM sqlite://{self.database} INTO {url}\n"
                     "WITH data only, quote identifiers, reset sequences;\n"
                 )
-                self._measure("pgloader", "pgloader", "--root-dir", self.folder / "pgloader", script)
+                heap = ("--dynamic-space-size", 4096)  # MiB; it runs out of its default heap
+                self._measure("pgloader", "pgloader", *heap, "--root-dir", self.folder / "pgloader", script)
 
     def migrate(self, port: int) -> None:
         history = self.folder / "prisma" / "migrations"

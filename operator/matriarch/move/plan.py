@@ -12,7 +12,8 @@ from matriarch.move.findings import Findings, Notice, Problem
 from matriarch.move.source import SourceTable
 from matriarch.move.target import TargetColumn, TargetTable
 
-HISTORY_TABLE = "_prisma_migrations"
+HISTORY_TABLES = ("_prisma_migrations", "_matriarch_migrations")
+LITESTREAM_TABLES = ("_litestream_lock", "_litestream_seq")
 ALL_TABLES = "*"
 
 _LEFT_OUT_KINDS = {"view": "a view", "virtual": "a virtual table", "shadow": "the storage of a virtual table"}
@@ -62,7 +63,7 @@ def plan_move(
 ) -> list[TablePlan]:
     """Return the tables to move. Raises Refused (BadSpec) if an option names something that the source lacks."""
     _check_names(sources, options)
-    unmatched = {table.name: table for table in targets if table.name != HISTORY_TABLE}
+    unmatched = {table.name: table for table in targets if table.name not in HISTORY_TABLES}
     plans = []
     for source in sources:
         if (why := _why_left_out(source, options)) is not None:
@@ -87,8 +88,10 @@ def _check_names(sources: Sequence[SourceTable], options: Options) -> None:
 
 
 def _why_left_out(table: SourceTable, options: Options) -> str | None:
-    if table.name == HISTORY_TABLE:
+    if table.name in HISTORY_TABLES:
         return "PostgreSQL has its own migration history"
+    if table.name in LITESTREAM_TABLES:
+        return "it belongs to Litestream"
     if table.name in options.skip:
         return "--skip"
     return _LEFT_OUT_KINDS.get(table.kind)

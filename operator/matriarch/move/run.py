@@ -27,7 +27,7 @@ from matriarch.move import load, target
 from matriarch.move.check import Check
 from matriarch.move.copy_format import Checksum
 from matriarch.move.findings import Findings, Notice, Problem
-from matriarch.move.plan import HISTORY_TABLE, Options, TablePlan, plan_move
+from matriarch.move.plan import HISTORY_TABLES, Options, TablePlan, plan_move
 from matriarch.move.source import Source
 
 _SERVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
@@ -74,7 +74,7 @@ async def target_has_rows(server: Server) -> bool:
     session = await _connect(server)
     try:
         tables = await target.read_tables(session, _schema(server))
-        return any([await target.has_rows(session, table) for table in tables if table.name != HISTORY_TABLE])
+        return any([await target.has_rows(session, table) for table in tables if table.name not in HISTORY_TABLES])
     except _SERVER_ERRORS as error:
         raise _explain(error, server) from None
     finally:

@@ -67,6 +67,15 @@ def test_tables_and_columns_without_a_target_need_skip(roles):
     assert roles.postgres("TABLE role") == [(1, "a", 7), (2, "b", 7)]
 
 
+def test_the_tables_of_litestream_and_of_the_sql_runner_are_left_out(roles):
+    roles.sqlite("CREATE TABLE _litestream_seq (id); CREATE TABLE _matriarch_migrations (id)")
+
+    assert summarize(roles.move()["notices"]) == {
+        ("LeftOut", "_litestream_seq", None),
+        ("LeftOut", "_matriarch_migrations", None),
+    }
+
+
 def test_check_writes_nothing(roles):
     assert roles.move("--check")["outcome"] == "CheckPassed"
     assert roles.postgres("SELECT count(*), nextval('role_id_seq') FROM role") == [(0, 1)]

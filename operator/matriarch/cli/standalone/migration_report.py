@@ -28,7 +28,7 @@ def format_status(plan: Plan) -> str:
     counts = Counter(migration.state.lower() for migration in plan.migrations)
     summary = ", ".join(f"{count} {state}" for state, count in counts.items())
     return "\n".join([
-        table(("MIGRATION", "STATE", "NOTE"), first + rows),
+        table(("MIGRATION", "STATE", "NOTE"), [*first, *rows]),
         "",
         *format_findings(plan),
         f"{summary}." + (" The database is up to date." if plan.up_to_date else ""),

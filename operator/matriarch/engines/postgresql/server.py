@@ -31,8 +31,10 @@ CONNECT_TIMEOUT = 10.0  # seconds
 _KEEPALIVE = {"keepalives_idle": "30", "keepalives_interval": "10", "keepalives_count": "3"}
 
 # The libpq settings that asyncpg accepts in a connection string. It would send any others to the server as parameters.
-ASYNCPG_SETTINGS = {"host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
-           "ssl_min_protocol_version", "ssl_max_protocol_version", "target_session_attrs"}  # fmt: skip
+ASYNCPG_SETTINGS = {
+    "host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
+    "ssl_min_protocol_version", "ssl_max_protocol_version", "target_session_attrs",
+}  # fmt: skip
 
 _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "user": "PGUSER", "sslmode": "PGSSLMODE",
               "sslcert": "PGSSLCERT", "sslkey": "PGSSLKEY", "sslrootcert": "PGSSLROOTCERT",
