@@ -83,6 +83,15 @@ spec:
           annotations:
             summary: "A pooler of {{ $labels.namespace }}/{{ $labels.cluster }} is not accepting connections."
             runbook: docs/runbooks/MatriarchPoolerUnavailable.md
+        - alert: MatriarchShippingFailing
+          expr: >-
+            max by (namespace, cluster)
+            (matriarch_cluster_condition{type="Shipping", status="False", reason!~"NotEnabled|Restoring"})
+          for: 15m
+          labels: {severity: critical}
+          annotations:
+            summary: "Changes to the SQLite database {{ $labels.namespace }}/{{ $labels.cluster }} are not reaching its store."
+            runbook: docs/runbooks/MatriarchShippingFailing.md
         - alert: MatriarchSourceNotFollowed
           expr: >-
             max by (namespace, cluster) (matriarch_cluster_condition{type="FollowsSource", status="False"})

@@ -139,6 +139,14 @@ OF_CLUSTERS = (
         "A replica of prod/orders is lagging by more than five minutes.",
     ),
     *_condition(
+        "MatriarchShippingFailing",
+        "critical",
+        condition("Shipping", "False", "ShippingFailed"),
+        "Changes to the SQLite database prod/orders are not reaching its store.",
+        shipping={**SERVES, condition("Shipping", "True", "ShippingUnencrypted"): YES},
+        off={**SERVES, condition("Shipping", "False", "NotEnabled"): YES},
+    ),
+    *_condition(
         "MatriarchPoolerUnavailable",
         "warning",
         _NO_POOLER,

@@ -38,6 +38,7 @@ CONDITIONS = {
         "PossibleLoss": ("True", "AsyncFailover"),
         "PoolerAvailable": ("False", "NoPod"),
         "ReplicasHealthy": ("False", "NoStream"),
+        "Shipping": ("False", "ShippingFailed"),
         "Stalled": ("True", "CertificatesUnreadable"),
         "SyncDegraded": ("True", "Alone"),
         "VolumePressure": ("True", "SeeMessage"),

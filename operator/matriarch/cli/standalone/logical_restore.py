@@ -43,7 +43,7 @@ def restore_to(
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
         if missing is not None:
             opened = await asyncio.to_thread(find_trusted, open_store(where, stop), backup_id, keys, allow_unencrypted)
-            if server.database not in (database.name for database in opened.details.databases):
+            if all(database.name != server.database for database in opened.details.databases):
                 raise missing
             server = replace(server, settings={**server.settings, "dbname": "postgres"})
         request = RestoreRequest(
