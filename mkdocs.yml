@@ -96,6 +96,7 @@ nav:
       - decisions/wal-archive.md
       - decisions/restore-of-physical-backups.md
       - decisions/google-cloud-storage.md
+      - decisions/migrations.md
       - decisions/rest-api.md
       - decisions/admission-policies.md
       - decisions/kubernetes-client.md
