@@ -262,7 +262,7 @@ def test_a_moment_after_the_last_commit_is_reached_where_the_source_vouches_for_
     """Its primary said, after that moment, where its WAL was."""
     moment = max(world.commits.values()) + timedelta(days=1)  # nothing that is archived is as new
     wish = RecoveryTarget(kind="time", value=moment.isoformat())
-    assert world.run(wish, None).reason is Reason.TARGET_TOO_LATE
+    assert world.run(wish, None).reason == Reason.TARGET_TOO_LATE
     checked = world.run(wish, None, written=world.ended)
     assert checked.ok, checked.message
     volume = volume_in(world.place)
@@ -329,7 +329,7 @@ def test_in_place_what_is_there_is_read_and_not_touched(world: World) -> None:
     before = _digests(volume / "pgdata")
     wish = RecoveryTarget(kind="name", value="half")
     refused = world.run(wish, volume, restore_id="other")
-    assert refused.reason is Reason.TARGET_NOT_EMPTY, "not without being told that it replaces"
+    assert refused.reason == Reason.TARGET_NOT_EMPTY, "not without being told that it replaces"
     done = world.run(wish, volume, restore_id="other", replaces=True)
     assert done.ok, done.message
     assert done.recover is not None

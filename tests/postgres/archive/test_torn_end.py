@@ -56,7 +56,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     store.delete(victim)
 
     monkeypatch.setattr(recovery_plan, "HOLE_WAIT", 0.0)
-    assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason is Reason.WAL_MISSING, (
+    assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason == Reason.WAL_MISSING, (
         "its source lives"
     )
     checked = world.run(RecoveryTarget(kind="latest"), None)
@@ -73,7 +73,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
             store.delete(entry.key)
     monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
     late_source = world.run(RecoveryTarget(kind="latest"), None, written=world.ended)
-    assert late_source.reason is Reason.WAL_MISSING, "it has what the archive will get"
+    assert late_source.reason == Reason.WAL_MISSING, "it has what the archive will get"
     assert "a target time" in late_source.message
     failed_over = world.run(RecoveryTarget(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
-    assert failed_over.reason is Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"
+    assert failed_over.reason == Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"

@@ -61,7 +61,7 @@ def _back_up(job: Job, task: BackupTask) -> Result:
     try:
         opened = backup(request)
     except MatriarchError as error:
-        if reason_of(error) is Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
+        if reason_of(error) == Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
             _sweep(job, task)
         raise
     body = opened.body
