@@ -43,12 +43,12 @@ async def main():
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     kube = Kube(Connection(f"http://127.0.0.1:{runner.addresses[0][1]}", None, Credentials()))
-    print(*await kube.served("a", "v1"), kube.is_away)
+    print(*await kube.served("a", "v1"), kube.is_unavailable)
     await runner.cleanup()
     try:
         await kube.served("a", "v1")
     except Unavailable:
-        print(kube.is_away)
+        print(kube.is_unavailable)
     await kube.close()
 
 asyncio.run(main())
