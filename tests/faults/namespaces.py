@@ -135,7 +135,9 @@ class Pod:
         """The child of PID 1 whose command line holds `word`."""
 
         def find() -> int:
-            found = [c for c in children(self.pid1) if word in command_line(c) and c != other_than]
+            lines = {c: command_line(c) for c in children(self.pid1) if c != other_than}
+            # Until it has called exec, a child has the supervisor's command line, which names both helpers.
+            found = [c for c, line in lines.items() if word in line and "matriarch.agent.supervisor" not in line]
             return found[0] if found else 0
 
         return wait_for(find)
