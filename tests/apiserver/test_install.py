@@ -157,7 +157,7 @@ def test_the_chart_renders_the_same_everywhere() -> None:
 def test_definitions_stay_when_the_release_goes() -> None:
     crds = [o for o in _template() if o["kind"] == "CustomResourceDefinition"]
     assert {o["metadata"]["annotations"]["helm.sh/resource-policy"] for o in crds} == {"keep"}
-    assert len(crds) == 4
+    assert len(crds) == len(list((PROJECT / "crds").glob("matriarch.dev_*.yaml")))
     assert not any("annotations" in o["metadata"] for o in _template("--set=crds.keep=false") if o in crds)
 
 
