@@ -1132,12 +1132,32 @@ spec:
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
                 parameters:
-                  description: PostgreSQL parameters, as numbers or strings. Quote values such as `"on"`, `"1.1"` and `"64MB"`.
+                  description: PostgreSQL parameters, as strings, numbers or booleans.
                   maxProperties: 200
                   type: object
                   additionalProperties:
                     maxLength: 4096
                     x-kubernetes-int-or-string: true
+                pgHba:
+                  description: Lines of pg_hba.conf for clients. They follow the operator's own rules. `trust` is refused.
+                  maxItems: 64
+                  type: array
+                  x-kubernetes-list-type: atomic
+                  items:
+                    maxLength: 512
+                    type: string
+                tls:
+                  description: The certificate that clients see. By default the operator issues it.
+                  required:
+                    - secretName
+                  type: object
+                  properties:
+                    secretName:
+                      description: A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it.
+                      maxLength: 253
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                      type: string
                 superuserAccess:
                   description: Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false.
                   type: boolean
@@ -1678,6 +1698,59 @@ spec:
                       minLength: 1
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                monitoring:
+                  description: Metrics, history and insights of each instance.
+                  type: object
+                  properties:
+                    enabled:
+                      description: Defaults to true.
+                      type: boolean
+                    queries:
+                      description: Your own metrics. PostgreSQL only.
+                      maxItems: 32
+                      type: array
+                      x-kubernetes-list-map-keys:
+                        - name
+                      x-kubernetes-list-type: map
+                      items:
+                        description: A query whose result is exported. Each column that is not a label becomes the metric
+                          `<name>_<column>`.
+                        required:
+                          - name
+                          - query
+                        type: object
+                        properties:
+                          name:
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-zA-Z][a-zA-Z0-9_]*$
+                            type: string
+                          query:
+                            description: One statement. It runs read-only, with the privileges of the application's owner.
+                            maxLength: 4096
+                            minLength: 1
+                            type: string
+                          database:
+                            description: Defaults to the application database.
+                            maxLength: 63
+                            minLength: 1
+                            type: string
+                          labels:
+                            description: The columns that become labels.
+                            maxItems: 8
+                            type: array
+                            x-kubernetes-list-type: atomic
+                            items:
+                              maxLength: 63
+                              minLength: 1
+                              pattern: ^[a-zA-Z][a-zA-Z0-9_]*$
+                              type: string
+                          type:
+                            description: Defaults to `gauge`.
+                            enum:
+                              - gauge
+                              - counter
+                            type: string
                 objectives:
                   description: Optional RPO and RTO targets, which are compared with measured values.
                   type: object
@@ -1866,6 +1939,10 @@ spec:
                         type: string
                       node:
                         maxLength: 253
+                        type: string
+                      address:
+                        description: The IP address of its Pod.
+                        maxLength: 45
                         type: string
                       pendingRestart:
                         type: boolean

@@ -13,8 +13,9 @@ from pydantic import Field
 
 from matriarch.api.backup.options import MAX_RATE
 from matriarch.api.backup.stores import ONE_KIND, BackupSettings, EncryptionKeyRef, GcsStore, LocalStore, S3Store
+from matriarch.api.cluster.postgresql import Bootstrap, ParameterValue
 from matriarch.api.cluster.rules import PARAMETERS, not_backup, not_pooler
-from matriarch.api.cluster.spec import Annotations, Bootstrap, ParameterValue, Resources, Scheduling, SecretName
+from matriarch.api.cluster.spec import Annotations, Resources, Scheduling, SecretName
 from matriarch.api.model import (
     LIST_ATOMIC,
     ClusterName,

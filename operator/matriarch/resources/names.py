@@ -138,6 +138,11 @@ def app_secret(cluster: str) -> str:
     return f"{cluster}-app"
 
 
+def insights_secret(cluster: str) -> str:
+    """Return the name of the Secret with the token for query text."""
+    return f"{cluster}-insights"
+
+
 def superuser_secret(cluster: str) -> str:
     """Return the name of the Secret with the superuser's credentials."""
     return f"{cluster}-superuser"

@@ -11,11 +11,13 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from matriarch.api.backup.stores import BackupSettings
+from matriarch.api.cluster.monitoring import Monitoring
 from matriarch.api.cluster.objectives import Objectives
 from matriarch.api.cluster.pooler import Pooler
+from matriarch.api.cluster.postgresql import Bootstrap, HbaRules, Parameters, Tls
 from matriarch.api.cluster.replica import Replica
 from matriarch.api.cluster.replication import Replication
-from matriarch.api.cluster.rules import BOOTSTRAP, CLUSTER_OBJECT, CLUSTER_SPEC
+from matriarch.api.cluster.rules import CLUSTER_OBJECT, CLUSTER_SPEC
 from matriarch.api.cluster.status import DatabaseClusterStatus
 from matriarch.api.model import (
     LIST_ATOMIC,
@@ -34,8 +36,6 @@ from matriarch.api.model import (
 )
 from matriarch.api.quantities import MEMBER_RESOURCES, STORAGE, Amount
 from matriarch.api.status import AGE, MESSAGE, READY
-
-ParameterValue = Annotated[str, *int_or_string(4096)]
 
 Annotations = Annotated[dict[str, Annotated[str, Field(max_length=1024)]], Field(max_length=16)]
 
@@ -99,17 +99,6 @@ class Scheduling(Model):
     """PriorityClass of all Pods, including backup and restore Jobs."""
 
 
-class Bootstrap(Model):
-    """Initial database and owner. Immutable."""
-
-    database: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
-    """The application database. Defaults to `app`."""
-    owner: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
-    """The database owner. Defaults to `app`. Its password is in the Secret `<cluster>-app`."""
-
-    rules: ClassVar[tuple[Rule, ...]] = BOOTSTRAP
-
-
 class SecretName(Model):
     """A Secret in the same namespace."""
 
@@ -136,14 +125,18 @@ class DatabaseClusterSpec(Model):
     storage: Storage
     resources: Resources | None = None
     scheduling: Scheduling | None = None
-    parameters: Annotated[dict[str, ParameterValue], Field(max_length=200)] | None = None
-    """PostgreSQL parameters, as numbers or strings. Quote values such as `"on"`, `"1.1"` and `"64MB"`."""
+    parameters: Parameters | None = None
+    """PostgreSQL parameters, as strings, numbers or booleans."""
+    pg_hba: HbaRules | None = None
+    """Lines of pg_hba.conf for clients. They follow the operator's own rules. `trust` is refused."""
+    tls: Tls | None = None
     superuser_access: bool | None = None
     """Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false."""
     bootstrap: Bootstrap | None = None
     pooler: Pooler | None = None
     """PgBouncer pooling. Off by default."""
     backup: BackupSettings | None = None
+    monitoring: Monitoring | None = None
     objectives: Objectives | None = None
     """Optional RPO and RTO targets, which are compared with measured values."""
     deletion_policy: Literal["Retain", "Delete"] | None = None

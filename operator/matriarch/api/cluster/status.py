@@ -37,6 +37,8 @@ class InstanceStatus(Model):
     upstream: InstanceName | None = None
     """The instance that it streams from."""
     node: Annotated[str, Field(max_length=253)] | None = None
+    address: Annotated[str, Field(max_length=45)] | None = None
+    """The IP address of its Pod."""
     pending_restart: bool | None = None
     message: Annotated[str, Field(max_length=1024)] | None = None
 

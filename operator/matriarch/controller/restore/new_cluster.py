@@ -6,7 +6,8 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from matriarch.api.cluster.spec import Bootstrap, DatabaseCluster
+from matriarch.api.cluster.postgresql import Bootstrap
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
 from matriarch.api.quantities import quantity
 from matriarch.api.restore import CheckedBackup, Overrides, Restore

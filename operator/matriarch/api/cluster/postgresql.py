@@ -1,0 +1,32 @@
+"""The parts of a DatabaseCluster's spec that configure PostgreSQL itself."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from pydantic import Field
+
+from matriarch.api.cluster.rules import BOOTSTRAP
+from matriarch.api.model import LIST_ATOMIC, Model, ObjectName, Rule, int_or_string
+
+ParameterValue = Annotated[str, *int_or_string(4096)]
+Parameters = Annotated[dict[str, ParameterValue], Field(max_length=200)]
+HbaRules = Annotated[list[Annotated[str, Field(max_length=512)]], Field(max_length=64, json_schema_extra=LIST_ATOMIC)]
+
+
+class Tls(Model):
+    """The certificate that clients see. By default the operator issues it."""
+
+    secret_name: ObjectName
+    """A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it."""
+
+
+class Bootstrap(Model):
+    """Initial database and owner. Immutable."""
+
+    database: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
+    """The application database. Defaults to `app`."""
+    owner: Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[a-zA-Z_][-a-zA-Z0-9_]*$")] | None = None
+    """The database owner. Defaults to `app`. Its password is in the Secret `<cluster>-app`."""
+
+    rules: ClassVar[tuple[Rule, ...]] = BOOTSTRAP

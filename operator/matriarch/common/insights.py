@@ -1,0 +1,111 @@
+"""The documents in which insights travel: from a monitor to the REST API, the dashboard and the command line.
+
+Only `query` and `plan` fields may hold a user's SQL, and never with literal values. Callers without the permission for
+query text get documents in which those fields are None.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+Severity = Literal["info", "warning", "critical"]
+Topic = Literal["size", "connections", "tables", "indexes", "integrity"]
+Value = str | int | float | bool | None
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """Something that needs attention, with its evidence and a fix."""
+
+    id: str
+    """The kind of finding, such as `missing-index`."""
+    severity: Severity
+    subject: str
+    """What it is about: a table, an index, a slot, a process or a query ID. With `id` it identifies the finding."""
+    title: str
+    fix: str
+    evidence: dict[str, Value] = field(default_factory=dict)
+    """Measured values. A key ends in its unit, such as `sizeBytes`, `meanMs` or `waitingSeconds`."""
+    sql: str | None = None
+    """A statement that applies the fix. It is shown, and never run."""
+    database: str | None = None
+    query_id: str | None = None
+    query: str | None = None
+    plan: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class QueryStats:
+    """One normalized statement within a report's window, summed over all instances."""
+
+    id: str
+    database: str
+    calls: int
+    total_ms: float
+    mean_ms: float
+    rows_per_call: float
+    share: float
+    """Its part of all execution time, from 0 to 1."""
+    previous_mean_ms: float | None = None
+    """The mean before the window, if it is known."""
+    query: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The findings, worst first, and the statements that took the most time."""
+
+    time: float
+    """Unix time."""
+    engine: Literal["postgresql", "sqlite"]
+    window_seconds: float
+    findings: tuple[Finding, ...] = ()
+    queries: tuple[QueryStats, ...] = ()
+    notes: tuple[str, ...] = ()
+    """What could not be checked, and why."""
+    has_query_text: bool = True
+
+    def without_query_text(self) -> Report:
+        findings = tuple(replace(finding, query=None, plan=None) for finding in self.findings)
+        queries = tuple(replace(stats, query=None) for stats in self.queries)
+        return replace(self, findings=findings, queries=queries, has_query_text=False)
+
+
+@dataclass(frozen=True, slots=True)
+class MetricPoint:
+    """The key metrics of one instance at one time. None means unknown, or not applicable to the engine."""
+
+    time: float
+    instance: str
+    connections: int | None = None
+    max_connections: int | None = None
+    transactions_per_second: float | None = None
+    mean_query_ms: float | None = None
+    errors_per_second: float | None = None
+    connection_failures_per_second: float | None = None
+    lag_seconds: float | None = None
+    database_bytes: int | None = None
+    volume_used_bytes: int | None = None
+    volume_bytes: int | None = None
+    transaction_id_age: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """Key metrics of all instances, oldest first, with one point per instance and step."""
+
+    step_seconds: float
+    points: tuple[MetricPoint, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """A table about one topic. Column names end in their unit, as in `Finding.evidence`."""
+
+    topic: Topic
+    columns: tuple[str, ...]
+    rows: tuple[tuple[Value, ...], ...]
+    healthy: bool = True
+    """False if the inspection found damage."""
+    notes: tuple[str, ...] = ()

@@ -1,0 +1,1 @@
+"""Statistics, history and findings about a database, for both engines."""
