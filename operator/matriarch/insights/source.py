@@ -1,0 +1,23 @@
+"""The interface through which the monitor, `matriarch serve` and the commands read insights, whatever the engine."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from matriarch.common.insights import History, Inspection, Report, Topic
+
+
+class Source(Protocol):
+    """A database and its history. Each method raises MatriarchError if the database cannot be read."""
+
+    async def sample(self) -> None:
+        """Add the current statistics to the history. This is cheap enough to run every few seconds."""
+
+    async def history(self, seconds: float) -> History:
+        """Return the key metrics of the last `seconds`."""
+
+    async def report(self) -> Report:
+        """Analyze the database and its history. The report includes query text, without literal values."""
+
+    async def inspect(self, topic: Topic) -> Inspection:
+        """Return a table about one topic."""
