@@ -8,10 +8,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused
 from matriarch.decide.ha.voters import DesiredQuorum
 from matriarch.decide.replica_cluster import promotion
 from matriarch.postgres.conninfo import Upstream
+from matriarch.postgres.monitoring import CustomQuery
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 
 CONFIG_KEY = "cluster.json"
@@ -190,6 +192,8 @@ class ClusterConfig:
     """Start PostgreSQL so that archiving can be turned on later, but archive nothing yet."""
     closed_by: str = ""  # UID of the in-place Restore for which clients are refused
     forget_replaced: tuple[str, ...] = ()  # UIDs of in-place Restores whose replaced data may be deleted
+    monitoring: bool = False
+    metric_queries: tuple[CustomQuery, ...] = ()
 
     @property
     def desired_quorum(self) -> DesiredQuorum:
@@ -204,7 +208,7 @@ class ClusterConfig:
     def parse(cls, doc: Mapping[str, Any]) -> ClusterConfig:
         """Parse the configuration. Raises ValueError if a required field is missing or has the wrong type."""
         try:
-            sync = doc["sync"]
+            sync, monitoring = doc["sync"], doc.get("monitoring") or {}
             return cls(
                 generation=int(doc["generation"]),
                 instances=tuple(map(str, doc["instances"])),
@@ -227,6 +231,8 @@ class ClusterConfig:
                 archive_ready=bool(doc.get("archive_ready", False)),
                 closed_by=str(doc.get("closed_by") or ""),
                 forget_replaced=tuple(map(str, doc.get("forget_replaced") or ())),
+                monitoring=bool(monitoring.get("enabled")),
+                metric_queries=tuple(from_document(CustomQuery, query) for query in monitoring.get("queries") or ()),
             )
         except (KeyError, TypeError, AttributeError) as e:
             raise ValueError(f"cannot parse the cluster configuration: {e!r}") from e

@@ -26,6 +26,7 @@ from matriarch.agent.heartbeat.failure_detector import MISSED
 from matriarch.agent.instance import Instance
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.monitoring import MonitorProcess
 from matriarch.agent.peers import Peers
 from matriarch.agent.postgres import files as postgres_files
 from matriarch.agent.postgres.facts import Identity, Paths
@@ -119,6 +120,7 @@ class Agent:
             "replaced data": ReplacedData(instance).run,
             "old timeline cleanup": OldTimelineCleanup(instance).run,
             "WAL summarizer": Summarizer(instance).run,
+            "monitor": MonitorProcess(instance).run,
         }
         tasks = [asyncio.create_task(keep_running(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
         try:

@@ -9,7 +9,7 @@ from typing import Any
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
-from matriarch.resources import archive, names
+from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
 
 KEY = "cluster.json"
@@ -46,6 +46,7 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
         "superuser_access": d.superuser_access,
         "bootstrap": bootstrap,
         "pooler_pause": _pooler_pause(d.pooler),
+        "monitoring": monitoring.settings(b),
     }
     if d.cascading:
         document["cascading"] = d.cascading

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 
-from matriarch.resources import archive, names
+from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
 
 CONTAINER = "postgres"
@@ -111,6 +111,7 @@ def _container(b: Blueprint, instance: str) -> Object:
             {"name": "probes", "containerPort": 7080, "protocol": "TCP"},
             {"name": "heartbeat", "containerPort": 7431, "protocol": "UDP"},
             {"name": "presence", "containerPort": 7432, "protocol": "TCP"},
+            *monitoring.PORTS,
         ],
         # There is no startup probe, because recovery can take hours. The liveness probe checks only PID 1 and never the
         # database, so that an overloaded primary is not killed for being slow.
@@ -141,6 +142,7 @@ def _container(b: Blueprint, instance: str) -> Object:
             {"name": "tls", "mountPath": "/etc/matriarch/tls", "readOnly": True},
             {"name": "app", "mountPath": "/etc/matriarch/app", "readOnly": True},
             {"name": "superuser", "mountPath": "/etc/matriarch/superuser", "readOnly": True},
+            {"name": "insights", "mountPath": "/etc/matriarch/insights", "readOnly": True},
             *(
                 [{"name": "source", "mountPath": "/etc/matriarch/source", "readOnly": True}]
                 if b.defaults.replica and b.defaults.replica.secret
@@ -173,6 +175,7 @@ def _volumes(b: Blueprint, instance: str) -> list[Object]:
         _secret("tls", names.instance_tls(instance)),
         _secret("app", names.app_secret(b.name)),
         _secret("superuser", names.superuser_secret(b.name), optional=True),
+        _secret("insights", names.insights_secret(b.name), optional=True),
         # Optional, so that a promoted cluster can start without the credentials for its former source.
         *(
             [_secret("source", b.defaults.replica.secret, optional=True)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import replace
+from secrets import token_urlsafe
 from typing import Any
 
 from matriarch.common import pki
@@ -14,7 +15,8 @@ from matriarch.decide.cluster.plan import bootstrap
 from matriarch.decide.cluster.rollout import STANDBY_NEEDS
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
-from matriarch.resources import names, secrets
+from matriarch.postgres.monitoring import TOKEN_KEY
+from matriarch.resources import monitoring, names, secrets
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.claim import claim_notes, disruption_budget
 from matriarch.resources.config import KEY, config
@@ -48,6 +50,7 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
     objects += pooler(b)
     passwords = {s: password_of(view.existing.get(Ref("Secret", s))) for s in credential_secrets(b)}
     objects += [credentials(view, secret, password) for secret, password in passwords.items() if password]
+    objects.append(_insights_secret(view))
     objects += [claim_notes(b, i.name) for i in instances if i.claim is not None and i.name in b.instances]
     return {Ref(o["kind"], o["metadata"]["name"]): o for o in objects}
 
@@ -78,6 +81,13 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
     )
     found = view.existing.get(Ref("Secret", secret))
     return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type
+
+
+def _insights_secret(view: ClusterView) -> Object:
+    """Return the Secret that guards query text. It keeps its token, so deleting it revokes that token."""
+    found = view.existing.get(Ref("Secret", names.insights_secret(view.blueprint.name)))
+    token = pki.text(found, TOKEN_KEY) or token_urlsafe(32)
+    return monitoring.insights_secret(view.blueprint, token, pki.text(view.authority, "ca.crt"))
 
 
 def _config_bootstrap(view: ClusterView) -> str:

@@ -50,6 +50,7 @@ def names_of(view: ClusterView) -> list[Ref]:
     return [
         *(Ref(o["kind"], o["metadata"]["name"]) for o in drawn),
         Ref("ConfigMap", names.config(b.name)),
+        Ref("Secret", names.insights_secret(b.name)),
         *(Ref("Secret", s) for s in (names.authority(b.name), *credential_secrets(b), *leaf_secrets(view))),
         *(Ref(kind, i) for kind in ("PersistentVolumeClaim", "Pod") for i in b.instances),
     ]

@@ -224,6 +224,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
         "voter": named,
         "upstream": answer.get("upstream") or None,
         "node": (i.pod.node if i.pod is not None else "") or None,
+        "address": (i.pod.ip if i.pod is not None else "") or None,
         "pendingRestart": bool(i.agent is not None and i.agent.pending),
         "message": _message(i) or None,
     }

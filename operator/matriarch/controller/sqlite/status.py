@@ -50,6 +50,7 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
         "state": "running" if ready else "waiting",
         "ready": ready,
         "node": (facts.pod.node if facts.pod is not None else "") or None,
+        "address": (facts.pod.ip if facts.pod is not None else "") or None,
     }
     status = {
         "observedGeneration": generation,

@@ -15,6 +15,7 @@ _HBA = """\
 # Written by Matriarch; changes are overwritten.
 # type   database     user                              address  method
 local    all          postgres                                   peer map={agent}
+local    all          matriarch_monitor,matriarch_insights       peer map={agent}
 local    all          all                                        reject
 hostssl  replication  matriarch_stream,matriarch_clone  all      cert map={instances}
 hostssl  postgres     matriarch_rewind,matriarch_stream  all     cert map={instances}
@@ -32,6 +33,8 @@ _IDENT = """\
 # Written by Matriarch; changes are overwritten.
 # map    certificate or system user     role
 {agent}    {system_user}    postgres
+{agent}    {system_user}    matriarch_monitor
+{agent}    {system_user}    matriarch_insights
 {instances}    "/^{cluster}-[1-9]$"    matriarch_stream
 {instances}    "/^{cluster}-[1-9]$"    matriarch_clone
 {instances}    "/^{cluster}-[1-9]$"    matriarch_rewind
