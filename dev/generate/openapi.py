@@ -1,241 +1,145 @@
 """Generate docs/reference/openapi.json: `python -m dev.generate.openapi`. A test checks that the file is current.
 
-Request schemas come from the request parser. Response schemas are defined here, and tested against real responses.
+Paths and requests come from `web.routes`, and response schemas from the types in `web.models` and `common.insights`.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import json
+import types
+import typing
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Literal
 
-from matriarch.web import requests, responses
-from matriarch.web.api import MAX_LIMIT
+from matriarch.common.documents import camel_case
+from matriarch.web import models
+from matriarch.web.requests import Field
+from matriarch.web.routes import BACKUPS, ROUTES, Route
 
 PATH = Path(__file__).parents[2] / "docs/reference/openapi.json"
 Schema = dict[str, Any]
 
-_TYPES = {str: "string", int: "integer", bool: "boolean", dict: "object"}
-_TEXT: Schema = {"type": ["string", "null"]}
-_NUMBER: Schema = {"type": ["integer", "null"]}
-_TIME: Schema = {"type": ["string", "null"], "format": "date-time"}
-_SURE: Schema = {"type": "string"}
-_FLAG: Schema = {"type": "boolean"}
+_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", dict: "object", type(None): "null"}
+_ERRORS = {
+    400: "The request is invalid or ambiguous, or does not apply to this engine.",
+    401: "The token is missing, or Kubernetes rejected it.",
+    403: "The caller lacks the required permission.",
+    404: "The cluster or the named object does not exist.",
+    429: "Too many requests. Wait for the seconds in the Retry-After header.",
+    502: "The Kubernetes API server, the monitor, the database or the store is unavailable.",
+    504: "The request timed out.",
+}
+_POST_ERRORS = {
+    409: "The target exists, another operation is running, or the instance is in the wrong state.",
+    413: "The body is too large.",
+    415: "`matriarch serve` accepts only `application/json`.",
+    422: "Kubernetes rejected the resource, or another request used the Idempotency-Key.",
+}
+_IDEMPOTENCY_KEY = Field("A retry with the same key creates nothing new.")
 
 
-def _object(properties: Mapping[str, Schema], *, empty: bool = False) -> Schema:
-    """Return an object schema in which every field is required. With `empty`, the object itself can be null."""
+def schema_of(kind: Any) -> Schema:
+    """Return the JSON schema of a type. Nested models are inlined, and all their fields are required."""
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if kind is models.Time:
+        return {"type": "string", "format": "date-time"}
+    if origin is Annotated:
+        return {**schema_of(arguments[0]), "description": arguments[1]}
+    if origin is Literal:
+        return {"type": "string", "enum": list(arguments)}
+    if origin in (typing.Union, types.UnionType):
+        members = [schema_of(argument) for argument in arguments]
+        return {**members[0], "type": [member["type"] for member in members]}
+    if origin in (list, tuple):
+        return {"type": "array", "items": schema_of(arguments[0])}
+    if origin is dict:
+        return {"type": "object", "additionalProperties": schema_of(arguments[1])}
+    if typing.is_typeddict(kind) or dataclasses.is_dataclass(kind):
+        hints = typing.get_type_hints(kind, include_extras=True)
+        return _object({camel_case(name): schema_of(hint) for name, hint in hints.items()})
+    return {"type": _TYPES[kind]}
+
+
+def _object(properties: Mapping[str, Schema], required: list[str] | None = None) -> Schema:
     return {
-        "type": ["object", "null"] if empty else "object",
+        "type": "object",
         "properties": dict(properties),
-        "required": list(properties),
+        "required": list(properties) if required is None else required,
         "additionalProperties": False,
     }
 
 
-def _list(items: Schema) -> Schema:
-    return {"type": "array", "items": items}
+def _field(field: Field) -> Schema:
+    schema: Schema = {"type": _TYPES[field.form]}
+    if field.words:
+        schema["enum"] = list(field.words)
+    if field.maximum is not None:
+        schema |= {"minimum": 1, "maximum": field.maximum}
+    if field.default is not None:
+        schema["default"] = field.default
+    return schema
 
 
-def _about(schema: Schema, text: str) -> Schema:
-    return {**schema, "description": text}
+def _body(action: str | None, fields: Mapping[str, Field]) -> Schema:
+    fixed = {"action": {"type": "string", "const": action}} if action else {}
+    properties = {name: {**_field(field), "description": field.about} for name, field in fields.items()}
+    return _object(fixed | properties, [*fixed, *(name for name, field in fields.items() if field.needed)])
 
 
-_PROGRESS = _object({"step": _TEXT, "percent": _NUMBER, "estimatedCompletion": _TIME}, empty=True)
-_WATCH = _about(_SURE, "The path and query to poll for the current state.")
-_STATE = _about({"type": "string", "examples": ["Pending", "Running", "Complete", "Failed"]}, "The current phase.")
-
-BACKUP = _object({
-    "backupId": _about(_TEXT, "The backup's file name, once it is assigned. Pass it to a restore request."),
-    "id": _TEXT,
-    "name": _about(_SURE, "The name of the Backup resource."),
-    "namespace": _SURE,
-    "cluster": _SURE,
-    "method": {"type": "string", "enum": ["logical", "physical"]},
-    "state": _STATE,
-    "message": _SURE,
-    "created": _TIME,
-    "started": _TIME,
-    "completed": _TIME,
-    "sizeBytes": _about(_NUMBER, "The size before compression."),
-    "storedBytes": _NUMBER,
-    "encrypted": {"type": ["boolean", "null"]},
-    "verified": _about(_FLAG, "Whether a restore or drill has restored this backup. Reported only in lists."),
-    "suspect": _about(_FLAG, "Whether pages failed their checksums. A suspect backup is not restored."),
-    "store": _TEXT,
-    "expires": _about(_TIME, "When retention will delete the backup, if that is scheduled. Reported only in lists."),
-    "progress": _PROGRESS,
-    "watch": _WATCH,
-})  # fmt: skip
-RESTORE = _object({
-    "backupId": _about(_TEXT, "The backup's file name, once it is resolved."),
-    "backup": _about(_TEXT, "The name of the source Backup resource."),
-    "name": _about(_SURE, "The name of the Restore resource."),
-    "namespace": _SURE,
-    "cluster": _about(_SURE, "The target cluster."),
-    "inPlace": _about(_FLAG, "Whether the restore replaces the data of an existing cluster."),
-    "state": _STATE,
-    "message": _SURE,
-    "created": _TIME,
-    "started": _TIME,
-    "completed": _TIME,
-    "safetyBackup": _about(_TEXT, "The Backup that holds the replaced data."),
-    "steps": _list(_object({"name": _SURE, "state": _SURE, "message": _TEXT})),
-    "progress": _PROGRESS,
-    "watch": _WATCH,
-})  # fmt: skip
-BACKUPS = _object({"total": {"type": "integer"}, "backups": _list(BACKUP)})
-HEALTH = _object({
-    "healthy": _FLAG,
-    "message": _SURE,
-    "cluster": _SURE,
-    "namespace": _SURE,
-    "lastSuccess": _object({"at": _TIME, "ageSeconds": {"type": "integer"}, "backupId": _TEXT}, empty=True),
-    "lastFailure": _object({"at": _TIME, "ageSeconds": {"type": "integer"}}, empty=True),
-    "nextRun": _object({"at": _TIME, "schedule": _SURE}, empty=True),
-    "walArchive": _object(
-        {"lastStoredAt": _TIME, "lastSegment": _TEXT, "pending": _NUMBER, "message": _TEXT}, empty=True
-    ),
-    "conditions": _list(_object({"type": _SURE, "status": _SURE, "reason": _SURE, "message": _TEXT})),
-})  # fmt: skip
-_NAMES = _about(_list(_SURE), "Names. A long list is cut.")
-MIGRATIONS = _object({
-    "upToDate": _about(_FLAG, "Whether the cluster has Migrations, and all of them are deployed."),
-    "cluster": _SURE,
-    "namespace": _SURE,
-    "migrations": _list(_object({
-        "name": _about(_SURE, "The name of the Migration resource."),
-        "upToDate": _FLAG,
-        "state": _STATE,
-        "reason": _TEXT,
-        "message": _SURE,
-        "checked": _about(_TIME, "When the latest run finished."),
-        "backup": _about(_TEXT, "The Backup taken before the deploy."),
-        "appliedCount": _NUMBER,
-        "pendingCount": _NUMBER,
-        "latest": _about(_TEXT, "The newest applied migration."),
-        **dict.fromkeys(("pending", "failed", "changed", "missing", "outOfOrder", "invalidIndexes"), _NAMES),
-    })),
-})  # fmt: skip
-PROBLEM = _object(
-    {"reason": _about(_SURE, "A machine-readable code."), "message": _about(_SURE, "A human-readable explanation.")}
-)
-SCHEMAS: Mapping[str, Schema] = {
-    "Backup": BACKUP, "Restore": RESTORE, "Backups": BACKUPS, "Health": HEALTH, "Migrations": MIGRATIONS,
-    "Problem": PROBLEM,
-}  # fmt: skip
+def _parameters(fields: Mapping[str, Field], location: str) -> list[Schema]:
+    required = {"required": True} if location == "path" else {}
+    return [
+        {"name": name, "in": location, "description": field.about, "schema": _field(field), **required}
+        for name, field in fields.items()
+    ]
 
 
-def _body(action: str, fields: Mapping[str, requests.Field]) -> Schema:
-    properties: dict[str, Schema] = {"action": {"type": "string", "const": action}}
-    for name, one in fields.items():
-        properties[name] = {"type": _TYPES[one.form], "description": one.about}
-        if one.words:
-            properties[name]["enum"] = list(one.words)
-    needed = ["action", *(name for name, one in fields.items() if one.needed)]
-    return {"type": "object", "properties": properties, "required": needed, "additionalProperties": False}
+def _json(schemas: list[Schema]) -> Schema:
+    return {"application/json": {"schema": schemas[0] if len(schemas) == 1 else {"oneOf": schemas}}}
 
 
-def _parameter(name: str, about: str, *, where: str = "query", **schema: Any) -> Schema:
-    found = {"name": name, "in": where, "description": about, "schema": schema or {"type": "string"}}
-    return found | ({"required": True} if where == "path" else {})
+def _response(description: str, *kinds: type) -> Schema:
+    references = [{"$ref": f"#/components/schemas/{kind.__name__}"} for kind in kinds]
+    return {"description": description, "content": _json(references)}
 
 
-def _answer(about: str, *names: str) -> Schema:
-    found = [{"$ref": f"#/components/schemas/{name}"} for name in names]
-    return {
-        "description": about,
-        "content": {"application/json": {"schema": found[0] if len(found) == 1 else {"oneOf": found}}},
-    }
-
-
-_REFUSED = {
-    "401": _answer("The token is missing, or Kubernetes rejected it.", "Problem"),
-    "403": _answer("The caller lacks the required Kubernetes permission.", "Problem"),
-    "404": _answer("The cluster, backup or restore does not exist.", "Problem"),
-    "502": _answer("The Kubernetes API server is unavailable.", "Problem"),
-}
-
-
-def _watched(about: str, name: str, parameters: list[Schema], wrong: Schema) -> Schema:
-    return {
-        "get": {
-            "summary": about,
-            "parameters": parameters,
-            "responses": {"200": _answer("The current state.", name), **wrong},
-        }
-    }
+def _operation(route: Route) -> Schema:
+    parameters = _parameters(route.path_parameters, "path") + _parameters(route.query, "query")
+    if (route.method, route.path) == ("POST", BACKUPS):
+        parameters += _parameters({"Idempotency-Key": _IDEMPOTENCY_KEY}, "header")
+    operation: Schema = {"operationId": route.handler, "summary": route.summary, "parameters": parameters}
+    if route.bodies:
+        bodies = [_body(action, fields) for action, fields in route.bodies.items()]
+        operation["requestBody"] = {"required": True, "content": _json(bodies)}
+    responses = {status: _response(*response) for status, response in route.responses.items()}
+    for status in _ERRORS | (_POST_ERRORS if route.bodies else {}):
+        responses[status] = {"$ref": f"#/components/responses/{status}"}
+    return operation | {"responses": {str(status): responses[status] for status in sorted(responses)}}
 
 
 def document() -> Schema:
     """Return the OpenAPI document."""
-    where = [_parameter(name, one.about) for name, one in requests.WHERE.items()]
-    one = [_parameter("name", "The name of the resource.", where="path"), where[1]]
-    wrong = {"400": _answer("The request is invalid or ambiguous.", "Problem"), **_REFUSED}
+    paths: dict[str, Schema] = {}
+    for route in ROUTES:
+        paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
+    kinds = [kind for route in ROUTES for response in route.responses.values() for kind in response[1:]]
+    errors = sorted((_ERRORS | _POST_ERRORS).items())
     return {
         "openapi": "3.1.0",
         "info": {
             "title": "Matriarch",
             "version": "v1alpha1",
-            "description": "Back up and restore database clusters. Kubernetes authenticates, authorizes and audits"
-            " every request. See docs/rest-api.md.",
+            "description": "Monitor, back up, restore and switch over database clusters. Kubernetes authenticates,"
+            " authorizes and audits every request. `matriarch serve` needs no token. See docs/rest-api.md.",
         },
         "security": [{"token": []}],
-        "paths": {
-            responses.BACKUPS: {
-                "post": {
-                    "summary": "Start a backup or a restore",
-                    "parameters": [
-                        *where,
-                        _parameter("Idempotency-Key", "A retry with the same key creates nothing new.", where="header"),
-                    ],
-                    "requestBody": {
-                        "required": True,
-                        "content": {
-                            "application/json": {
-                                "schema": {"oneOf": [_body(name, fields) for name, fields in requests.ACTIONS.items()]}
-                            }
-                        },
-                    },
-                    "responses": {
-                        "202": _answer("Accepted. The Location header gives the path to poll.", "Backup", "Restore"),
-                        **wrong,
-                        "409": _answer("A resource with that name already exists.", "Problem"),
-                        "413": _answer("The body is too large.", "Problem"),
-                        "422": _answer(
-                            "Kubernetes rejected the resource, or another request used the Idempotency-Key.", "Problem"
-                        ),
-                    },
-                },
-                "get": {
-                    "summary": "List the backups, or report backup health",
-                    "parameters": [
-                        _parameter("action", "What to return.", type="string", enum=["list", "health"], default="list"),
-                        *where,
-                        _parameter(
-                            "limit",
-                            "The maximum number of backups to list.",
-                            type="integer",
-                            minimum=1,
-                            maximum=MAX_LIMIT,
-                            default=100,
-                        ),
-                    ],
-                    "responses": {
-                        "200": _answer("The backups, newest first, or a healthy report.", "Backups", "Health"),
-                        **wrong,
-                        "503": _answer("Backups are unhealthy. The message gives the reason.", "Health"),
-                    },
-                },
-            },
-            f"{responses.BACKUPS}/{{name}}": _watched("Get a backup", "Backup", one, wrong),
-            f"{responses.RESTORES}/{{name}}": _watched("Get a restore", "Restore", one, wrong),
-            responses.MIGRATIONS: _watched("Get the migration status", "Migrations", where, wrong),
-        },
+        "paths": paths,
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
-            "schemas": dict(SCHEMAS),
+            "responses": {str(status): _response(description, models.Problem) for status, description in errors},
+            "schemas": {kind.__name__: schema_of(kind) for kind in (*kinds, models.Problem)},
         },
     }
 

@@ -27,12 +27,15 @@ _KEY = re.compile(r"[!-~]{1,255}")
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One field of a request body. `form` is the type of its JSON value, and `words` lists the allowed values."""
+    """One body field or URL parameter. `form` is the type of its value, and `words` lists the allowed values."""
 
     about: str
     form: type = str
     words: tuple[str, ...] = ()
     needed: bool = False
+    default: str | int | None = None
+    maximum: int | None = None
+    """The upper bound of a numeric URL parameter. The lower bound is 1."""
 
 
 WHERE: Mapping[str, Field] = {
@@ -57,7 +60,8 @@ RESTORE: Mapping[str, Field] = {
     "backupId": Field(
         "The backup to restore: its file name with or without extensions, its id, the Backup's name, "
         "`latest`, or a date followed by the start of the id or of the time, such as "
-        "`backup-2024-01-15-123456`, if that matches exactly one backup.",
+        "`backup-2024-01-15-123456`, if that matches exactly one backup. With `recoveryTarget.time`, `latest` is "
+        "the newest backup from which that time can be reached.",
         needed=True,
     ),
     "target": Field("The name of a new cluster. By default, the data of `cluster` is replaced in place."),
@@ -72,6 +76,13 @@ RESTORE: Mapping[str, Field] = {
         "For a physical backup: the point-in-time recovery target, as in a Restore's `spec.recoveryTarget`.", dict
     ),
     "maxRate": Field("The maximum download rate in bytes per second, such as `50Mi`."),
+}
+NODE: Mapping[str, Field] = {
+    **WHERE,
+    "nodeId": Field(
+        "An instance's name, `master-1` for the primary, or `slave-N` or `replica-N` for the Nth replica by name.",
+        needed=True,
+    ),
 }
 ACTIONS: Mapping[str, Mapping[str, Field]] = {"create": CREATE, "restore": RESTORE}
 _KINDS = {"create": "Backup", "restore": "Restore"}

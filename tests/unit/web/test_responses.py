@@ -10,7 +10,7 @@ import pytest
 from dev.generate import openapi
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import from_answer
-from matriarch.web import responses
+from matriarch.web import models, responses
 from matriarch.web.api import Unauthorized, error_response, only_cluster
 
 NOW = datetime(2026, 3, 2, 2, 0, 0, tzinfo=UTC)
@@ -60,7 +60,7 @@ SCHEDULE = {
 
 def test_backups_come_newest_first_and_no_more_than_asked_for() -> None:
     found = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 100)
-    conforms(found, openapi.BACKUPS)
+    conforms(found, openapi.schema_of(models.Backups))
     assert [b["name"] for b in found["backups"]] == ["fresh", "new", "old"]
     few = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 2)
     assert (few["total"], [b["name"] for b in few["backups"]]) == (3, ["fresh", "new"])
@@ -84,11 +84,11 @@ def test_a_restore_tells_its_steps() -> None:
             "inPlace": {"confirm": "orders"},
         },
     }
-    conforms(responses.restore(obj), openapi.RESTORE)
+    conforms(responses.restore(obj), openapi.schema_of(models.Restore))
     steps = [{"name": "check", "state": "done", "startedAt": "2026-03-02T01:00:01Z"}]
     error = {"reason": "Suspect", "message": "Pages failed."}
     failed = responses.restore({**obj, "status": {"phase": "Failed", "steps": steps, "error": error}})
-    conforms(failed, openapi.RESTORE)
+    conforms(failed, openapi.schema_of(models.Restore))
     assert (failed["inPlace"], failed["state"], failed["message"]) == (True, "Failed", "Pages failed.")
 
 
@@ -118,7 +118,7 @@ WELL = ("BackupHealthy", "True")
 )
 def test_health_is_what_the_conditions_say(obj: dict[str, Any], healthy: bool, said: str) -> None:
     found = responses.health(obj, [SCHEDULE], NOW)
-    conforms(found, openapi.HEALTH)
+    conforms(found, openapi.schema_of(models.Health))
     assert found["healthy"] is healthy
     assert said in found["message"]
 
@@ -141,7 +141,7 @@ def test_health_has_the_times() -> None:
     }
     archive = {"lastStoredAt": "2026-03-02T01:59:00Z", "pending": 0}
     found = responses.health(cluster(WELL, backup=backup_status, walArchive=archive), [SCHEDULE], NOW)
-    conforms(found, openapi.HEALTH)
+    conforms(found, openapi.schema_of(models.Health))
     assert found["lastSuccess"] == {"at": "2026-03-01T02:00:00Z", "ageSeconds": 86400, "backupId": "b.sql"}
     assert found["nextRun"] == {"at": "2026-03-03T02:00:00Z", "schedule": "nightly"}
     assert found["walArchive"]["pending"] == 0

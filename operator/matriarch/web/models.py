@@ -1,0 +1,338 @@
+"""The typed responses of the REST API, from which the OpenAPI document is generated.
+
+They are TypedDicts, so a response is its own JSON. Every key is always present, and None means unknown or not
+applicable. The text in an `Annotated` type becomes the field's description.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, NewType, TypeAlias, TypedDict
+
+Time = NewType("Time", str)
+"""An RFC 3339 time."""
+Engine: TypeAlias = Literal["postgresql", "sqlite"]
+State: TypeAlias = Annotated[str, "The current phase, such as `Pending`, `Running`, `Complete` or `Failed`."]
+Watch: TypeAlias = Annotated[str, "The path and query to poll for the current state."]
+Names: TypeAlias = Annotated[list[str], "Names. A long list is cut."]
+
+
+class Problem(TypedDict):
+    reason: Annotated[str, "A machine-readable code."]
+    message: Annotated[str, "A human-readable explanation."]
+
+
+class Progress(TypedDict):
+    step: str | None
+    percent: int | None
+    estimatedCompletion: Time | None
+
+
+class Backup(TypedDict):
+    backupId: Annotated[str | None, "The backup's file name, once it is assigned. Pass it to a restore request."]
+    id: str | None
+    name: Annotated[str, "The name of the Backup resource."]
+    namespace: str
+    cluster: str
+    method: Literal["logical", "physical"]
+    state: State
+    message: str
+    created: Time | None
+    started: Time | None
+    completed: Time | None
+    sizeBytes: Annotated[int | None, "The size before compression."]
+    storedBytes: int | None
+    encrypted: bool | None
+    verified: Annotated[bool, "Whether a restore or drill has restored this backup. Reported only in lists."]
+    suspect: Annotated[bool, "Whether pages failed their checksums. A suspect backup is not restored."]
+    store: str | None
+    expires: Annotated[Time | None, "When retention will delete the backup, if scheduled. Reported only in lists."]
+    progress: Progress | None
+    watch: Watch
+
+
+class Step(TypedDict):
+    name: str
+    state: str
+    message: str | None
+
+
+class Restore(TypedDict):
+    backupId: Annotated[str | None, "The backup's file name, once it is resolved."]
+    backup: Annotated[str | None, "The name of the source Backup resource."]
+    name: Annotated[str, "The name of the Restore resource."]
+    namespace: str
+    cluster: Annotated[str, "The target cluster."]
+    inPlace: Annotated[bool, "Whether the restore replaces the data of an existing cluster."]
+    state: State
+    message: str
+    created: Time | None
+    started: Time | None
+    completed: Time | None
+    safetyBackup: Annotated[str | None, "The Backup that holds the replaced data."]
+    steps: list[Step]
+    progress: Progress | None
+    watch: Watch
+
+
+class Backups(TypedDict):
+    total: int
+    backups: list[Backup]
+
+
+class Occurrence(TypedDict):
+    at: Time | None
+    ageSeconds: int
+
+
+class LastSuccess(Occurrence):
+    backupId: str | None
+
+
+class NextRun(TypedDict):
+    at: Time | None
+    schedule: str
+
+
+class WalArchive(TypedDict):
+    lastStoredAt: Time | None
+    lastSegment: str | None
+    pending: int | None
+    message: str | None
+
+
+class ConditionSummary(TypedDict):
+    type: str
+    status: str
+    reason: str
+    message: str | None
+
+
+class Health(TypedDict):
+    """The health of a cluster's backups."""
+
+    healthy: bool
+    message: str
+    cluster: str
+    namespace: str
+    lastSuccess: LastSuccess | None
+    lastFailure: Occurrence | None
+    nextRun: NextRun | None
+    walArchive: WalArchive | None
+    conditions: list[ConditionSummary]
+
+
+class Migration(TypedDict):
+    name: Annotated[str, "The name of the Migration resource."]
+    upToDate: bool
+    state: State
+    reason: str | None
+    message: str
+    checked: Annotated[Time | None, "When the latest run finished."]
+    backup: Annotated[str | None, "The Backup taken before the deploy."]
+    appliedCount: int | None
+    pendingCount: int | None
+    latest: Annotated[str | None, "The newest applied migration."]
+    pending: Names
+    failed: Names
+    changed: Names
+    missing: Names
+    outOfOrder: Names
+    invalidIndexes: Names
+
+
+class Migrations(TypedDict):
+    upToDate: Annotated[bool, "Whether the cluster has Migrations, and all of them are deployed."]
+    cluster: str
+    namespace: str
+    migrations: list[Migration]
+
+
+class Session(TypedDict):
+    mode: Annotated[Literal["kubernetes", "local"], "`local` is `matriarch serve`, which needs no token."]
+    user: Annotated[str | None, "The name under which Kubernetes knows the caller."]
+    namespace: Annotated[str, "The default namespace of the caller's requests."]
+    version: Annotated[str, "The version of Matriarch."]
+
+
+class ClusterSummary(TypedDict):
+    name: str
+    namespace: str
+    engine: Engine
+    version: str | None
+    health: Annotated[
+        Literal["healthy", "degraded", "unavailable"],
+        "`degraded` serves clients but has a problem. `unavailable` has no ready primary.",
+    ]
+    phase: str
+    message: Annotated[str, "The most important problem, or else the state."]
+    primary: str | None
+    instances: Annotated[int, "The desired number of instances."]
+    readyInstances: int
+    maxLagSeconds: float | None
+    backupsHealthy: bool | None
+    lastBackupAt: Time | None
+    created: Time | None
+
+
+class Fleet(TypedDict):
+    allNamespaces: Annotated[bool, "Whether the list covers the whole Kubernetes cluster."]
+    clusters: list[ClusterSummary]
+
+
+class Condition(ConditionSummary):
+    since: Time | None
+    problem: Annotated[bool, "Whether this status needs attention. For some types that is `True`, for most `False`."]
+
+
+class Node(TypedDict):
+    """One database instance."""
+
+    name: str
+    nodeId: Annotated[str | None, "`master-1`, or `slave-N` for the Nth replica by name. It changes with the roles."]
+    role: Annotated[str, "`primary`, `replica` or `none`."]
+    state: Annotated[str, "Such as `running`, `starting`, `cloning`, `rewinding`, `fenced` or `unreachable`."]
+    ready: bool
+    upstream: Annotated[str | None, "The instance that it streams from."]
+    voter: Annotated[bool, "Whether it counts toward the quorum and can be elected."]
+    promotable: Annotated[bool, "Whether it is a ready replica that may become the primary."]
+    timeline: int | None
+    lsn: str | None
+    lagBytes: int | None
+    lagSeconds: float | None
+    kubernetesNode: str | None
+    message: str | None
+
+
+class Operation(TypedDict):
+    """A switchover, or the synchronization of a replica."""
+
+    id: str
+    action: Literal["promote", "sync"]
+    cluster: str
+    namespace: str
+    instance: str
+    state: State
+    message: str
+    watch: Watch
+
+
+class Switchover(TypedDict):
+    to: str | None
+    state: Annotated[str | None, "`running`, `done` or `aborted`."]
+    started: Time | None
+    completed: Time | None
+    message: str | None
+
+
+class Replication(TypedDict):
+    cluster: str
+    namespace: str
+    mode: Annotated[str, "`alone` without replicas, `quorum` if commits wait for replicas, or `async`."]
+    primary: str | None
+    nodes: list[Node]
+    lastFailoverAt: Time | None
+    switchover: Annotated[Switchover | None, "The latest planned switchover."]
+    reportedAt: Annotated[Time | None, "When LSN and lag were last updated."]
+
+
+class ReplicationHealth(TypedDict):
+    healthy: bool
+    message: str
+    cluster: str
+    namespace: str
+    primary: str | None
+    replicas: int
+    readyReplicas: int
+    maxLagSeconds: float | None
+    problems: list[str]
+
+
+class Storage(TypedDict):
+    """PostgreSQL's usage in Kubernetes is part of the metrics history instead."""
+
+    volumeBytes: int | None
+    databaseBytes: int | None
+    freeBytes: int | None
+
+
+class Overview(TypedDict):
+    summary: ClusterSummary
+    conditions: list[Condition]
+    replication: Replication
+    storage: Storage
+    endpoints: Annotated[dict[str, str], "Host names by purpose, such as `write` and `read`."]
+
+
+class Check(TypedDict):
+    name: Literal["database", "replication", "backups", "storage"]
+    healthy: bool
+    message: str
+
+
+class DatabaseHealth(TypedDict):
+    healthy: Annotated[bool, "Whether the database serves clients. The other checks affect only `status`."]
+    status: Literal["healthy", "degraded", "unavailable"]
+    message: str
+    cluster: str
+    namespace: str
+    engine: Engine
+    checks: list[Check]
+
+
+class RecoveryWindow(TypedDict):
+    start: Time
+    end: Time
+
+
+class Drill(TypedDict):
+    schedule: str
+    backupId: Annotated[str | None, "The ID of the tested backup."]
+    result: Annotated[str, "`Passed` or `Failed`."]
+    message: str
+    completed: Time | None
+    rtoSeconds: float | None
+    rpoSeconds: float | None
+
+
+class Schedule(TypedDict):
+    name: str
+    cron: str
+    timeZone: str
+    suspended: bool
+    nextRun: Time | None
+
+
+class Recovery(TypedDict):
+    cluster: str
+    namespace: str
+    windows: Annotated[list[RecoveryWindow], "The periods for point-in-time recovery (PITR), oldest first."]
+    oldestBackupAt: Time | None
+    newestBackupAt: Time | None
+    schedules: list[Schedule]
+    drills: Annotated[list[Drill], "Newest first."]
+    restores: Annotated[list[Restore], "The latest restores into or from this cluster, newest first."]
+
+
+class Event(TypedDict):
+    time: Time | None
+    type: Annotated[str, "`Normal` or `Warning`."]
+    reason: str
+    message: str
+    object: Annotated[str, "The kind and name of its subject, such as `Pod/orders-1`."]
+    count: int
+
+
+class Events(TypedDict):
+    events: Annotated[list[Event], "Newest first."]
+
+
+class Permissions(TypedDict):
+    """What the caller may do with one cluster. An action that its engine or mode lacks is false."""
+
+    view: bool
+    queryText: bool
+    events: bool
+    backup: bool
+    restore: bool
+    promote: bool
+    sync: bool
