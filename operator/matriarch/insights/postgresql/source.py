@@ -1,0 +1,133 @@
+"""The `Source` of a PostgreSQL instance.
+
+The resident monitor only samples. The analysis is imported on first use, which is normally in another process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
+from matriarch.insights.history import HistoryStore, Key
+from matriarch.insights.postgresql import statistics
+from matriarch.insights.postgresql.server import Server
+
+if TYPE_CHECKING:
+    from matriarch.insights.postgresql.statistics import Connection
+
+STATEMENT_SECONDS = 60
+INDEX_SECONDS = 900
+TEXTS_PER_SNAPSHOT = 100
+
+
+@dataclass(frozen=True, slots=True)
+class ExtraMetrics:
+    """What SQL cannot measure. The two counters are cumulative, and may start again from zero."""
+
+    volume_used_bytes: int | None = None
+    volume_bytes: int | None = None
+    errors: int | None = None
+    connection_failures: int | None = None
+
+
+class PostgresSource:
+    """One instance and its history. Without `history_path`, the history is kept in memory."""
+
+    def __init__(
+        self,
+        server: Server,
+        history_path: str | os.PathLike[str] | None = None,
+        extra_metrics: Callable[[], ExtraMetrics] | None = None,
+        *,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.store = HistoryStore(history_path)
+        """The monitor exchanges its rows with the other instances."""
+        self._server = server
+        self._extra_metrics = extra_metrics or ExtraMetrics
+        self._clock = clock
+        self._counters: dict[str, tuple[float, int]] = {}
+        self._statements_time = self._indexes_time = -math.inf
+        self._mean_query_ms: float | None = None
+        self._database_bytes: int | None = None
+
+    async def sample(self) -> None:
+        now, server = self._clock(), self._server
+        async with statistics.transaction(server.connect, server.statistics_database) as connection:
+            metrics = await statistics.read_metrics(connection)
+            if abs(now - self._statements_time) >= STATEMENT_SECONDS:
+                self._statements_time = now
+                self._database_bytes = await statistics.read_database_bytes(connection, server)
+                await self._sample_statements(connection, now)
+            indexes_due = abs(now - self._indexes_time) >= INDEX_SECONDS
+            databases = await statistics.list_databases(connection, server) if indexes_due else []
+        extra = self._extra_metrics()
+        point = MetricPoint(
+            now,
+            server.instance,
+            transactions_per_second=self._rate("transactions", metrics.pop("transactions"), now),
+            errors_per_second=self._rate("errors", extra.errors, now),
+            connection_failures_per_second=self._rate("connection failures", extra.connection_failures, now),
+            mean_query_ms=self._mean_query_ms,
+            database_bytes=self._database_bytes,
+            volume_used_bytes=extra.volume_used_bytes,
+            volume_bytes=extra.volume_bytes,
+            **metrics,
+        )
+        await asyncio.to_thread(self.store.record_metrics, point)
+        if databases:
+            self._indexes_time = now
+            await self._sample_indexes(databases[: statistics.MAX_DATABASES], now)
+
+    async def history(self, seconds: float) -> History:
+        return await asyncio.to_thread(self.store.metrics, seconds, self._clock())
+
+    async def report(self) -> Report:
+        from matriarch.insights.postgresql.report import build_report
+
+        return await build_report(self._server, self.store, self._clock())
+
+    async def inspect(self, topic: Topic) -> Inspection:
+        from matriarch.insights.postgresql.inspections import inspect
+
+        return await inspect(self._server, topic)
+
+    async def _sample_statements(self, connection: Connection, now: float) -> None:
+        self._mean_query_ms = None
+        try:
+            snapshot = await statistics.read_snapshot(connection, self._server, now)
+        except Refused:  # The report explains what is missing.
+            return
+        changes = await asyncio.to_thread(self.store.record_statements, self._server.instance, snapshot)
+        if calls := sum(change.calls for change in changes.values()):
+            self._mean_query_ms = sum(change.total_ms for change in changes.values()) / calls
+        busiest = sorted(changes, key=lambda key: -changes[key].total_ms)[:TEXTS_PER_SNAPSHOT]
+        if unknown := await asyncio.to_thread(self.store.without_text, busiest, now):
+            texts = await statistics.read_texts(connection, self._server, set(unknown))
+            await asyncio.to_thread(self.store.record_texts, self._server.instance, now, texts)
+
+    async def _sample_indexes(self, databases: list[str], now: float) -> None:
+        scans: dict[Key, int] = {}
+        for database in databases:
+            with contextlib.suppress(MatriarchError):  # One unreadable database must not hide the others.
+                async with statistics.transaction(self._server.connect, database) as connection:
+                    scans |= await statistics.read_index_scans(
+                        connection, database, statistics.MAX_INDEXES - len(scans)
+                    )
+        await asyncio.to_thread(self.store.record_index_scans, self._server.instance, now, scans)
+
+    def _rate(self, name: str, count: int | None, now: float) -> float | None:
+        """Return a counter's increase per second, or None at its first sample and after a reset."""
+        if count is None:
+            return None
+        then, before = self._counters.get(name, (now, count))
+        self._counters[name] = (now, count)
+        return (count - before) / (now - then) if now > then and count >= before else None

@@ -1,0 +1,145 @@
+"""Remove literal values from SQL and from the expressions of a plan. Pure.
+
+`pg_stat_statements` normalizes most statements, but it keeps comments, the values in utility statements such as
+`ALTER ROLE ... PASSWORD`, and all values of a prepared statement whose entry was reset. Plans add constants from views
+and policies. Each literal becomes a new parameter, so a redacted statement can still be planned.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+_LETTER = r"A-Za-z_\x80-\U0010ffff"
+_CONTINUATION = r"'(?:[ \t\f\v]|--[^\n\r]*+)*+[\n\r](?:[ \t\n\r\f\v]|--[^\n\r]*+)*+'"
+"""Two strings with a line break between them are one string, and the second part inherits the first part's escapes."""
+_TOKEN = re.compile(
+    rf"""(?P<space>[ \t\n\r\f\v]+)
+      | (?P<comment>--[^\n\r]*|/\*)
+      | (?P<literal>
+            [eE]'(?:[^'\\]|\\.?|''|{_CONTINUATION})*+'?
+          | (?:[bBxXnN]|[uU]&)?'(?:[^']|''|{_CONTINUATION})*+'?
+          | (?P<tag>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$).*?(?:(?P=tag)|\Z)
+          | 0[xXoObB][0-9a-fA-F_]+
+          | (?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9_]+)?)
+      | (?P<name>"(?:[^"]|"")*+")
+      | (?P<parameter>\$[0-9]+)
+      | (?P<word>[{_LETTER}][{_LETTER}0-9$]*)
+      | (?P<symbol>::|.)""",
+    re.VERBOSE | re.DOTALL,
+)
+_COMMENT_MARK = re.compile(r"/\*|\*/")
+_QUERY_COMMANDS = frozenset({"select", "with", "insert", "update", "delete", "merge", "values", "table"})
+_SIZED_TYPES = frozenset(
+    {
+        "varchar",
+        "char",
+        "character",
+        "varying",
+        "bit",
+        "numeric",
+        "decimal",
+        "time",
+        "timestamp",
+        "timestamptz",
+        "vector",
+    }
+)
+_ENDS_ORDERING = frozenset({"limit", "offset", "fetch", "having", "window", "union", "intersect", "except", "for", ";"})
+_ENDS_ITEM = _ENDS_ORDERING | {"", ",", ")", "asc", "desc", "nulls", "order"}
+
+
+class Token(NamedTuple):
+    kind: str
+    """One of space, comment, literal, name (a quoted identifier), parameter, word and symbol."""
+    text: str
+
+
+def tokenize(sql: str) -> Iterator[Token]:
+    """Split SQL as PostgreSQL does. An unterminated string or comment extends to the end."""
+    position = 0
+    while match := _TOKEN.match(sql, position):
+        end = match.end()
+        if match[0] == "/*":
+            end = _comment_end(sql, position)
+        yield Token(match.lastgroup or "symbol", sql[position:end])
+        position = end
+
+
+def command(sql: str) -> str:
+    """Return the first keyword in lower case."""
+    return next((token.text.lower() for token in tokenize(sql) if token.kind == "word"), "")
+
+
+def is_query(sql: str) -> bool:
+    """Return whether the statement reads or changes rows, and therefore has a plan."""
+    return command(sql) in _QUERY_COMMANDS
+
+
+def redact(sql: str) -> str:
+    """Return the statement on one line, without comments, and with a parameter in place of each literal."""
+    return _redact(sql, keep_syntax=is_query(sql))
+
+
+def redact_expression(expression: str) -> str:
+    """Redact a condition or a sort key of a plan."""
+    return _redact(expression, keep_syntax=False, placeholder="?")
+
+
+def _redact(sql: str, *, keep_syntax: bool, placeholder: str | None = None) -> str:
+    tokens = list(tokenize(sql))
+    parameters = [int(token.text[1:]) for token in tokens if token.kind == "parameter" and len(token.text) < 7]
+    numbers = itertools.count(max(parameters, default=0) + 1)
+    kept = _syntactic_numbers(tokens) if keep_syntax else set()
+    parts: list[str] = []
+    previous = ""
+    for index, (kind, text) in enumerate(tokens):
+        if kind in ("space", "comment"):
+            if parts and parts[-1] != " ":
+                parts.append(" ")
+            continue
+        # A password in double quotes is a mistake, but one that people make.
+        if (kind == "literal" and index not in kept) or (kind == "name" and previous == "password" and not keep_syntax):
+            gap = " " if parts and (parts[-1][-1].isalnum() or parts[-1][-1] in "_$") else ""
+            parts.append(gap + (placeholder or f"${next(numbers)}"))
+            if _is_ambiguous(text):
+                return "".join(parts) + " ..."
+        else:
+            parts.append(text)
+        previous = text.lower()
+    return "".join(parts).strip()
+
+
+def _is_ambiguous(literal: str) -> bool:
+    """Return whether the string would end elsewhere in a session with `standard_conforming_strings = off`."""
+    return literal[0] in "'nN" and any(len(run) % 2 for run in re.findall(r"(\\++)'", literal))
+
+
+def _syntactic_numbers(tokens: list[Token]) -> set[int]:
+    """Find the small numbers that are syntax and not values: `ORDER BY 2` and `::numeric(10, 2)`."""
+    code = [(index, token.text.lower()) for index, token in enumerate(tokens) if token.kind not in ("space", "comment")]
+    texts = ["", "", *(text for _, text in code), ""]
+    found = set()
+    allowed = [False]  # for each open parenthesis, whether its list consists of such numbers
+    for position, (index, text) in enumerate(code):
+        second_last, last, following = texts[position], texts[position + 1], texts[position + 3]
+        if text in ("(", "["):
+            allowed.append(text == "(" and last in _SIZED_TYPES and second_last in ("::", "as", "character", "bit"))
+        elif text in (")", "]"):
+            allowed = allowed[:-1] or [False]
+        elif text == "by" or text in _ENDS_ORDERING or text in ("returning", "on"):
+            allowed[-1] = text == "by" and last in ("order", "group")
+        elif allowed[-1] and re.fullmatch("[0-9]{1,4}", text) and last in ("by", ",", "(") and following in _ENDS_ITEM:
+            found.add(index)
+    return found
+
+
+def _comment_end(sql: str, start: int) -> int:
+    depth = 0
+    for mark in _COMMENT_MARK.finditer(sql, start):
+        depth += 1 if mark[0] == "/*" else -1
+        if depth == 0:
+            return mark.end()
+    return len(sql)
