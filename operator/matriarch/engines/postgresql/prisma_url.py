@@ -20,7 +20,7 @@ from matriarch.common.reasons import Reason
 PROXY_SCHEMES = ("prisma", "prisma+postgres")
 
 # Parameters of Prisma, of its node-postgres adapter and of hosting providers' URLs. libpq knows none of them.
-_PRISMA_ONLY = frozenset({
+PARAMETERS = frozenset({
     "schema", "connection_limit", "pool_timeout", "socket_timeout", "pgbouncer", "statement_cache_size",
     "max_connection_lifetime", "max_idle_connection_lifetime", "single_use_connections", "sslaccept", "sslidentity",
     "uselibpqcompat", "pool", "supa",
@@ -28,7 +28,7 @@ _PRISMA_ONLY = frozenset({
 
 
 def has_prisma_parameters(query: Mapping[str, str]) -> bool:
-    return not _PRISMA_ONLY.isdisjoint(query)
+    return not PARAMETERS.isdisjoint(query)
 
 
 def host_parameter_wins(query: Mapping[str, str], url_host: str) -> bool:
@@ -39,7 +39,7 @@ def host_parameter_wins(query: Mapping[str, str], url_host: str) -> bool:
 
 def to_libpq(query: Mapping[str, str]) -> dict[str, str]:
     """Return libpq's settings for a URL's query parameters. Raises Refused (BadSpec) for an unusable TLS file."""
-    settings = {name: value for name, value in query.items() if name not in _PRISMA_ONLY}
+    settings = {name: value for name, value in query.items() if name not in PARAMETERS}
     ca = settings.pop("sslcert") if _sslcert_is_ca(query) else None
     if "sslidentity" in query:
         settings.pop("sslpassword", None)
@@ -53,7 +53,7 @@ def to_libpq(query: Mapping[str, str]) -> dict[str, str]:
     if accept not in (None, "accept_invalid_certs"):  # Prisma treats an unknown value as `strict`.
         mode = settings["sslmode"] = "verify-full"
         if ca is None and "sslrootcert" not in settings and "PGSSLROOTCERT" not in os.environ:
-            settings["sslrootcert"] = _system_ca_file()
+            settings["sslrootcert"] = system_ca_file()
     elif ca is not None and accept is None and not mode.startswith("verify-"):
         mode = settings["sslmode"] = "verify-ca"  # With `prefer`, libpq would answer a wrong CA by dropping TLS.
     if ca is not None and mode.startswith("verify-"):
@@ -89,10 +89,11 @@ def _find_file(parameter: str, name: str) -> Path:
     )
 
 
-def _system_ca_file() -> str:
+def system_ca_file() -> str:
     if (path := ssl.get_default_verify_paths().cafile) is None:
         raise Refused(
-            "The database URL has sslaccept=strict, but this system has no CA bundle. Add sslcert=CA_FILE to the URL.",
+            "The database URL asks for a verified certificate, but this system has no CA bundle. "
+            "Add sslrootcert=CA_FILE to the URL.",
             reason=Reason.BAD_SPEC,
         )
     return path

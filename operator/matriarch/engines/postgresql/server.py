@@ -14,14 +14,14 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Self
-from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
+from urllib.parse import urlencode
 
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql import prisma_url
+from matriarch.engines.postgresql.url import parse_url
 from matriarch.jobs.spec import Prefer, ServerSpec
 from matriarch.postgres.conninfo import render_conninfo
 
@@ -135,43 +135,9 @@ class Server:
 
     @classmethod
     def from_url(cls, url: str) -> Self:
-        """Parse `postgresql://user:password@host:port/database?sslmode=…` as libpq or Prisma does.
-
-        Raises Refused (BadSpec).
-        """
-        scheme, _, rest = url.partition("://")
-        if scheme in prisma_url.PROXY_SCHEMES:
-            raise Refused(
-                f"A {scheme}:// URL points to Prisma's HTTP proxy, not to PostgreSQL. "
-                "Use the database's direct postgresql:// URL, which projects often keep in DIRECT_URL.",
-                reason=Reason.BAD_SPEC,
-            )
-        # As in libpq, everything before the `@` is user and password. They may contain any character except `/`.
-        userinfo, at, places = rest.partition("/")[0].rpartition("@")
-        try:
-            if scheme not in ("postgresql", "postgres"):
-                raise ValueError("it does not begin with postgresql://")
-            parts = urlsplit(f"{scheme}://{rest[len(userinfo) + len(at) :]}")
-            pairs_text = parts.query.strip("&")
-            query = dict(parse_qsl(pairs_text, keep_blank_values=True, strict_parsing=bool(pairs_text)))
-        except ValueError as error:
-            raise Refused(f"The database URL is invalid: {error}.", reason=Reason.BAD_SPEC) from None
-        settings = prisma_url.to_libpq(query)
-        places = parts.netloc
-        user, _, password = userinfo.partition(":")
-        secret = settings.pop("password", None) or unquote(password) or None
-        if user:
-            settings["user"] = unquote(user)
-        if places:
-            pairs = [_host_port(place) for place in places.split(",")]
-            hosts = ",".join(host for host, _ in pairs)
-            settings["host"] = query["host"] if prisma_url.host_parameter_wins(query, hosts) else hosts
-            if any(port for _, port in pairs):
-                settings["port"] = ",".join(port or "5432" for _, port in pairs)
-        if name := unquote(parts.path.lstrip("/")):
-            settings["dbname"] = name
-        options = query.get("options", "") if prisma_url.has_prisma_parameters(query) else ""
-        return cls(settings, secret, schema=query.get("schema") or None, session_options=options)
+        """Parse `postgresql://user:password@host:port/database?sslmode=…`. Raises Refused (BadSpec)."""
+        parsed = parse_url(url)
+        return cls(parsed.settings, parsed.password, schema=parsed.schema, session_options=parsed.prisma_options)
 
     @classmethod
     def from_spec(cls, spec: ServerSpec, host: str) -> Self:
@@ -307,21 +273,21 @@ def _named(settings: Mapping[str, str]) -> ssl.SSLContext:
     return context
 
 
-def _host_port(place: str) -> tuple[str, str]:
-    if place.startswith("["):
-        host, _, rest = place[1:].partition("]")
-        return host, rest.removeprefix(":")
-    host, _, port = place.partition(":")
-    return unquote(host), port
-
-
 class NoDatabase(Refused):
     """The database does not exist, or has been dropped."""
 
 
 def explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
     text = safe_error_text(error)
-    if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError | asyncpg.InvalidPasswordError):
+    if "unsupported startup parameter" in text:
+        return Refused(
+            f"{where} is a connection pooler ({text}). This command needs its own session: use the server's direct "
+            "URL, which projects often keep in DIRECT_URL.",
+            reason=Reason.BAD_SPEC,
+        )
+    if isinstance(error, asyncpg.InvalidPasswordError):
+        text += ". In a URL, a % in the password must be written as %25."
+    if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError):
         return Refused(f"PostgreSQL at {where} refused the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
     if isinstance(error, asyncpg.InvalidCatalogNameError):
         return NoDatabase(f"There is no database {database} at {where}.", reason=Reason.BAD_SPEC)
