@@ -20,11 +20,12 @@ from matriarch.common.reasons import Reason
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _ID_LENGTH = 10  # 50 bits, so that two attempts of one Job never use the same key
 _ATTEMPT_LENGTH = 6
+_LISTED = 24  # candidates in a message: a day of hourly backups
 _NAME = re.compile(
     r"backup-(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)-(?P<id>[a-z0-9]{6,32})"
     r"(?P<ends>(?:\.(?:sql|db)(?:\.gz)?(?:\.enc)?)?)"
 )
-_SHORT = re.compile(r"backup-(?P<day>\d{4}-\d\d-\d\d)-(?P<rest>[a-z0-9]{1,32})")
+_SHORT = re.compile(r"(?:backup-)?(?P<day>\d{4}-\d\d-\d\d)(?:-(?P<rest>[a-z0-9]{1,32}))?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +104,8 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
     """Return the backup that `wanted` names, in any form of requirement C5.
 
     The forms are the file name with or without extensions, the ID, the resource name, `latest`, and the short form
-    `backup-2024-01-15-123456`: a date, then a prefix of the ID or of the time of day (HHMMSS). Raises Refused
-    (BackupNotFound, BackupAmbiguous) and never guesses.
+    `backup-2024-01-15-123456`: a UTC date, then optionally a prefix of the ID or of the time of day (HHMMSS). Raises
+    Refused (BackupNotFound, BackupAmbiguous) and never guesses.
     """
     known = sorted(backups, key=lambda k: (k.name.started, k.name.id))
     if not known:
@@ -115,7 +116,7 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
     exact = parse(wanted)
     found = [k for k in known if k.name == exact or k.name.id == wanted or k.resource == wanted]
     if not found and (short := _SHORT.fullmatch(wanted)) is not None:
-        found = [k for k in known if _matches_short(k.name, short["day"], short["rest"])]
+        found = [k for k in known if _matches_short(k.name, short["day"], short["rest"] or "")]
     match [*dict.fromkeys(k.name for k in found)]:
         case [one]:
             return one
@@ -125,7 +126,7 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
                 reason=Reason.BACKUP_NOT_FOUND,
             )
         case several:
-            names = ", ".join(map(str, several[:5]))
+            names = ", ".join(map(str, several[:_LISTED])) + (", …" if len(several) > _LISTED else "")
             raise Refused(
                 f"{wanted} matches {len(several)} backups ({names}); specify the full name or the ID.",
                 reason=Reason.BACKUP_AMBIGUOUS,

@@ -47,7 +47,7 @@ def test_every_form_finds_it(wanted: str, found: BackupName) -> None:
 @pytest.mark.parametrize(
     ("wanted", "reason"),
     [
-        pytest.param("backup-2024-01-15-", "BackupNotFound", id="a day alone is no form"),
+        pytest.param("backup-2024-01-15-", "BackupNotFound", id="an empty suffix"),
         pytest.param("backup-2024-01-17-02", "BackupNotFound", id="another day"),
         pytest.param("backup-2024-02-31T02:00:00.000Z-abc234defg", "BackupNotFound", id="no such day"),
         pytest.param("abc", "BackupNotFound", id="a start of an id needs its day"),
@@ -76,3 +76,15 @@ def test_a_name_says_what_it_was_made_of(moment: datetime, compressed: bool, enc
     name = BackupName(started, names.new_id())
     assert names.parse(name.file(compressed=compressed, encrypted=encrypted)) == name
     assert find(name.id, [BackupCandidate(name, None), *ALL]) == name
+
+
+@pytest.mark.parametrize("day", ["backup-2024-01-15", "2024-01-15"])
+def test_a_day_alone_names_the_candidates(day: str) -> None:
+    first, second, other = (
+        BackupName(datetime(2024, 1, 15, tzinfo=UTC) + timedelta(hours=hours), names.new_id()) for hours in (2, 9, 26)
+    )
+    with pytest.raises(Refused) as error:
+        find(day, [BackupCandidate(name, None) for name in (first, second, other)])
+    assert error.value.reason == "BackupAmbiguous"
+    assert [str(name) in str(error.value) for name in (first, second, other)] == [True, True, False]
+    assert find(day, [BackupCandidate(first, None), BackupCandidate(other, None)]) == first
