@@ -11,6 +11,8 @@ from tests.refused_replication import REPLICATION
 BAD: tuple[Bad, ...] = (*CLUSTERS, *REPLICATION, *BACKUPS, *MIGRATIONS)
 
 GOOD: tuple[tuple[str, str, Object], ...] = (
+    ("cron macros", "BackupSchedule", {"cron": "@daily", "drill": {"cron": "@Weekly"}}),
+    ("a time as psql prints it", "Restore", {"recoveryTarget": {"time": "2026-03-01 14:05:00.25+00"}}),
     (
         "an archive",
         "DatabaseCluster",

@@ -67,9 +67,17 @@ BACKUPS: tuple[Bad, ...] = (
             "BackupSchedule",
             {"cron": line},
             "spec.cron",
-            "cron needs five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * *",
+            "cron must be @hourly, @daily, @weekly, @monthly, @yearly, or five fields of crontab syntax (minute, hour,"
+            " day of the month, month, day of the week), such as 0 2 * * *",
         )
-        for line in ("0 2 * *", "@daily", "every night", "0 0 2 * * *")
+        for line in ("0 2 * *", "@reboot", "every night", "0 0 2 * * *")
+    ),
+    Bad(
+        "cron with a question mark",
+        "BackupSchedule",
+        {"cron": "0 2 ? * *"},
+        "spec.cron",
+        "cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *",
     ),
     *(
         Bad(

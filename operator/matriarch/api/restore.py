@@ -50,7 +50,7 @@ class ScheduleRef(Model):
     """
 
 
-MOMENT = r"^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}:\d{2})$"
+MOMENT = r"^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}(:?\d{2})?)$"
 
 
 class RestoreStore(Model):
@@ -73,7 +73,7 @@ class RestoreStore(Model):
     key_secret: EncryptionKeyRef | None = None
     """The backup's encryption key. Required unless it is unencrypted."""
     as_of: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
-    """Reads a versioned bucket as of this time (RFC 3339, with zone), to recover deleted or overwritten backups."""
+    """Reads a versioned bucket as of this time (with zone), to recover deleted or overwritten backups."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         ONE_KIND,
@@ -122,12 +122,14 @@ class RecoveryTarget(Model):
             str,
             Field(
                 max_length=40,
-                pattern=r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d:\d\d)$",
+                pattern=r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d(:?\d\d)?)$",
             ),
         ]
         | None
     ) = None
-    """Includes commits up to and at this time, such as `2026-03-01T14:05:00Z`. The zone is required."""
+    """Includes commits up to and at this time, such as `2026-03-01T14:05:00Z` or psql's `2026-03-01 14:05:00+00`. The
+    zone is required.
+    """
     lsn: Annotated[str, Field(max_length=17, pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] | None = None
     """Includes commits before this LSN, such as `0/3000148`. A record that starts at the LSN is not replayed."""
     xid: Annotated[str, Field(max_length=20, pattern=r"^[0-9]{1,20}$")] | None = None

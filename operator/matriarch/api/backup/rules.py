@@ -11,16 +11,25 @@ import re
 from matriarch.api.model import Rule
 
 CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"
+_MACRO = "^@(hourly|daily|midnight|weekly|monthly|yearly|annually)$"
 _SHORT = "(0?[2469]|11|feb|apr|jun|sep|nov)"
 NEVER = rf"^[^ ]+[ ]+[^ ]+[ ]+((30|31)([,-](30|31))*[ ]+(0?2|feb)|31[ ]+{_SHORT}([,]{_SHORT})*)[ ]+[*]$"
 """Matches dates that never occur: 30 February, or the 31st of a short month."""
 
 CRON: tuple[Rule, ...] = (
     Rule(
-        cel=f"self.cron.matches(r'{CRON_FORM}')",
-        message="cron needs five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * *",
+        cel="!self.cron.contains('?')",
+        message="cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *",
         field=".cron",
-        broken=lambda s: not re.fullmatch(CRON_FORM, s.cron),
+        broken=lambda s: "?" in s.cron,
+    ),
+    Rule(
+        cel=f"self.cron.contains('?') || self.cron.lowerAscii().matches('{_MACRO}') ||"
+        f" self.cron.matches(r'{CRON_FORM}')",
+        message="cron must be @hourly, @daily, @weekly, @monthly, @yearly, or five fields of crontab syntax (minute,"
+        " hour, day of the month, month, day of the week), such as 0 2 * * *",
+        field=".cron",
+        broken=lambda s: not ("?" in s.cron or re.fullmatch(_MACRO, s.cron.lower()) or re.fullmatch(CRON_FORM, s.cron)),
     ),
     Rule(
         cel=f"!self.cron.lowerAscii().matches('{NEVER}')",

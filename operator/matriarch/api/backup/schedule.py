@@ -57,7 +57,9 @@ class BackupScheduleSpec(Model):
     cluster: ClusterName
     """The DatabaseCluster, in the same namespace."""
     cron: Annotated[str, Field(min_length=1, max_length=120)]
-    """Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`."""
+    """Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`, or a macro such as
+    `@daily`.
+    """
     time_zone: TimeZone | None = None
     """Time zone, such as `Europe/Berlin`. Defaults to `UTC`."""
     suspend: bool | None = None
