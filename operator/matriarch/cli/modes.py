@@ -168,6 +168,12 @@ def is_sqlite(url: str | None) -> bool:
     return url is not None and is_sqlite_url(url)
 
 
+def refuse_url_as_name(name: str | None, option: str) -> None:
+    """Exit with a usage error if NAME is a URL. Later messages would print it, and it may contain a password."""
+    if name is not None and "://" in name:
+        usage(f"NAME must be a cluster in Kubernetes. Pass a URL with {option}.")
+
+
 def given(context: typer.Context, name: str) -> bool:
     """Return whether the option is on the command line, even with its default value."""
     source = context.get_parameter_source(name)

@@ -87,15 +87,12 @@ def test_to_a_second_to_a_name_and_to_the_end(
     ):
         assert says in restore(folder, "--target-time", moment.isoformat(), code=1)
         assert not folder.exists()
-    assert "add --wal-archive" in matriarch(
-        "restore", "--store", where, "--to-directory", str(folder), "--target-xid", "800", code=2
-    )
 
     first, last = min(commits.values()), max(commits.values())
     moment = first + (last - first) * random.random()  # another one each time
     until = sorted(n for n, at in commits.items() if at <= moment)
     for words, expected in (
-        (("--target-time", moment.isoformat()), until),
+        (("--target-time", f"{moment:%Y-%m-%d %H:%M:%S.%f}+00"), until),
         (("--target-name", "half"), list(range(12))),
         ((), list(range(24))),
     ):

@@ -53,10 +53,10 @@ def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProces
         pytest.param(("backup", "a", "--max-rate", "1023Ki"), Exit.USAGE, "at least 1Mi", id="too slow"),
         pytest.param(("restore", "a", "--max-rate", "20MB"), Exit.USAGE, "not 20MB", id="no quantity"),
         pytest.param(
-            ("restore", "a", "--from", "b", "--as", "c", "--target-xid", "7"),
+            ("restore", "a", "--from", "b", "--as", "c", "--target-xid", "7", "--target-name", "x"),
             Exit.USAGE,
-            "--wal-archive",
-            id="a moment and no archive",
+            "only one target",
+            id="two targets",
         ),
         pytest.param(
             ("restore", "a", "--from", "b", "--as", "c", "--skip-safety-backup"),

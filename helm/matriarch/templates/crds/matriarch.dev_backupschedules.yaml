@@ -88,9 +88,13 @@ spec:
               type: object
               x-kubernetes-validations:
                 - fieldPath: .cron
-                  message: cron needs five fields (minute, hour, day of the month, month, day of the week), such as 0 2 *
-                    * *
-                  rule: self.cron.matches(r'^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$')
+                  message: 'cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *'
+                  rule: '!self.cron.contains(''?'')'
+                - fieldPath: .cron
+                  message: cron must be @hourly, @daily, @weekly, @monthly, @yearly, or five fields of crontab syntax (minute,
+                    hour, day of the month, month, day of the week), such as 0 2 * * *
+                  rule: self.cron.contains('?') || self.cron.lowerAscii().matches('^@(hourly|daily|midnight|weekly|monthly|yearly|annually)$')
+                    || self.cron.matches(r'^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$')
                 - fieldPath: .cron
                   message: 'cron never fires, because none of its months has such a day: choose a day that exists, or L for
                     the last of each month'
@@ -117,7 +121,8 @@ spec:
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 cron:
-                  description: Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`.
+                  description: Cron expression (minute, hour, day of month, month, day of week), such as `0 2 * * *`, or a
+                    macro such as `@daily`.
                   maxLength: 120
                   minLength: 1
                   type: string
@@ -252,9 +257,13 @@ spec:
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .cron
-                      message: cron needs five fields (minute, hour, day of the month, month, day of the week), such as 0
-                        2 * * *
-                      rule: self.cron.matches(r'^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$')
+                      message: 'cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *'
+                      rule: '!self.cron.contains(''?'')'
+                    - fieldPath: .cron
+                      message: cron must be @hourly, @daily, @weekly, @monthly, @yearly, or five fields of crontab syntax
+                        (minute, hour, day of the month, month, day of the week), such as 0 2 * * *
+                      rule: self.cron.contains('?') || self.cron.lowerAscii().matches('^@(hourly|daily|midnight|weekly|monthly|yearly|annually)$')
+                        || self.cron.matches(r'^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$')
                     - fieldPath: .cron
                       message: 'cron never fires, because none of its months has such a day: choose a day that exists, or
                         L for the last of each month'

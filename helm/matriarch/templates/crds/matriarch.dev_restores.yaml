@@ -403,10 +403,10 @@ spec:
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                         asOf:
-                          description: Reads a versioned bucket as of this time (RFC 3339, with zone), to recover deleted
-                            or overwritten backups.
+                          description: Reads a versioned bucket as of this time (with zone), to recover deleted or overwritten
+                            backups.
                           maxLength: 40
-                          pattern: ^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}:\d{2})$
+                          pattern: ^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}(:?\d{2})?)$
                           type: string
                 target:
                   description: The cluster to restore into, in the same namespace.
@@ -1433,9 +1433,10 @@ spec:
                         - immediate
                       type: string
                     time:
-                      description: Includes commits up to and at this time, such as `2026-03-01T14:05:00Z`. The zone is required.
+                      description: Includes commits up to and at this time, such as `2026-03-01T14:05:00Z` or psql's `2026-03-01
+                        14:05:00+00`. The zone is required.
                       maxLength: 40
-                      pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d:\d\d)$
+                      pattern: ^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d([.]\d{1,6})?(Z|[+-]\d\d(:?\d\d)?)$
                       type: string
                     lsn:
                       description: Includes commits before this LSN, such as `0/3000148`. A record that starts at the LSN

@@ -70,6 +70,7 @@ def backup(
     Give NAME for a cluster in Kubernetes, or --url and --store for any other database.
     """
     as_json = wants_json(output)
+    modes.refuse_url_as_name(name, "--url")
     if url is not None and modes.is_sqlite(url):
         if name is not None or store is None:
             usage("Specify --url and --store, without NAME, as in --url file:./dev.db --store ./backups.")
@@ -177,6 +178,7 @@ def backups(
 ) -> None:
     """List the backups of a cluster (NAME) or a store (--store)."""
     as_json = wants_json(output)
+    modes.refuse_url_as_name(name, "--store")
     if (name is None) == (store is None):
         usage("Specify either NAME, for a cluster in Kubernetes, or --store.")
     if store is not None:

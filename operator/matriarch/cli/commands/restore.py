@@ -25,6 +25,7 @@ from matriarch.cli.options import (
     wants_json,
 )
 from matriarch.cli.terminal import confirm, usage
+from matriarch.common.typed_time import to_rfc3339
 
 if TYPE_CHECKING:
     from matriarch.decide.restore.pitr import Target
@@ -78,22 +79,18 @@ def restore(
     target_time: Annotated[
         str | None,
         typer.Option(
-            "--target-time", help="Recover to this time, such as 2026-03-01T02:00:00Z. Requires --wal-archive."
+            "--target-time", help="Recover to this time, such as 2026-03-01T02:00:00Z or '2026-03-01 02:00:00+00'."
         ),
     ] = None,
     target_lsn: Annotated[
-        str | None, typer.Option("--target-lsn", help="Recover to this LSN, such as 0/3000148. Requires --wal-archive.")
+        str | None, typer.Option("--target-lsn", help="Recover to this LSN, such as 0/3000148.")
     ] = None,
-    target_xid: Annotated[
-        str | None, typer.Option("--target-xid", help="Recover to this transaction ID. Requires --wal-archive.")
-    ] = None,
-    target_name: Annotated[
-        str | None, typer.Option("--target-name", help="Recover to this restore point. Requires --wal-archive.")
-    ] = None,
+    target_xid: Annotated[str | None, typer.Option("--target-xid", help="Recover to this transaction ID.")] = None,
+    target_name: Annotated[str | None, typer.Option("--target-name", help="Recover to this restore point.")] = None,
     wal_archive: Annotated[
         bool,
         typer.Option(
-            "--wal-archive", help="Replay archived WAL after a physical backup, for point-in-time recovery (PITR)."
+            "--wal-archive", help="Replay archived WAL after a physical backup. A time, LSN, xid or name implies it."
         ),
     ] = False,
     restore_command: Annotated[
@@ -120,7 +117,10 @@ def restore(
     with --to for a logical or SQLite backup, or --to-directory for a physical one.
     """
     as_json, rate = wants_json(output), parse_rate(max_rate)
+    modes.refuse_url_as_name(name, "--to")
+    target_time = target_time and to_rfc3339(target_time)
     points = {"time": target_time, "lsn": target_lsn, "xid": target_xid, "name": target_name}
+    wal_archive = wal_archive or any(value is not None for value in points.values())
     to_sqlite = store is not None and modes.is_sqlite(to)
     if to_sqlite:
         modes.refuse(context, modes.RESTORE_SQLITE)
@@ -144,7 +144,7 @@ def restore(
                 to_directory,
                 endpoint=endpoint,
                 key_files=key_file or [],
-                target=_target(target, points, wal_archive=wal_archive),
+                target=_target(target, points),
                 restore_command=(
                     restore_command or f"matriarch-wal --socket {physical.wal_socket(to_directory)} fetch %f %p"
                 )
@@ -209,7 +209,8 @@ def restore(
     if in_place == (new is not None):
         usage("Specify either --as NEW, for a new cluster, or --in-place.")
     modes.refuse(context, modes.RESTORE)
-    moment = _target(target, points, wal_archive=wal_archive)
+    requested = _target(target, points)
+    moment = requested if wal_archive or target != "latest" else None
     if skip_safety_backup and not in_place:
         usage("--skip-safety-backup requires --in-place: a restore into a new cluster replaces nothing.")
     if application is not None and not in_place:
@@ -219,8 +220,10 @@ def restore(
         usage("--application must be one or more labels, such as app=shop,tier=web.")
     if in_place:
         confirm(f"Replace all databases of {name}?", yes=yes)
-    from matriarch.cli.kubernetes import cluster
+    from matriarch.cli.kubernetes import cluster, restore_source
 
+    if source == "latest" and moment is not None:
+        source = restore_source.latest_for_target(name, namespace, moment)
     cluster.make_restore(
         name,
         source,
@@ -229,7 +232,7 @@ def restore(
         in_place=in_place,
         skip_safety=skip_safety_backup,
         application=labels,
-        moment=moment if wal_archive or target != "latest" else None,
+        moment=moment,
         max_rate=max_rate,
         wait=wait,
         timeout=timeout,
@@ -308,7 +311,7 @@ def wal(
     physical.serve_wal(store, directory, endpoint=endpoint, key_files=key_file or [], socket=socket)
 
 
-def _target(plain: str, points: dict[str, str | None], *, wal_archive: bool) -> Target:
+def _target(plain: str, points: dict[str, str | None]) -> Target:
     from matriarch.decide.restore.pitr import Target
 
     given = {kind: value for kind, value in points.items() if value is not None}
@@ -316,8 +319,6 @@ def _target(plain: str, points: dict[str, str | None], *, wal_archive: bool) -> 
         usage(f"--target must be latest or immediate, not {plain}.")
     if len(given) > 1 or (given and plain != "latest"):
         usage("Specify only one target: --target, --target-time, --target-lsn, --target-xid or --target-name.")
-    if given and not wal_archive:
-        usage("A recovery target after the end of the backup needs archived WAL: add --wal-archive.")
     try:
         return Target(*next(iter(given.items()), (plain,)))
     except ValueError as error:

@@ -19,6 +19,7 @@ from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
+from matriarch.common.typed_time import to_rfc3339
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest, OpenedManifest
@@ -34,6 +35,11 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
     Credentials come from the usual AWS or Google environment. `?as-of=2026-03-01T14:05:00Z` after an S3 prefix reads
     the bucket as of that time. Raises Refused (BadSpec).
     """
+    if "://" in text and not text.lstrip().lower().startswith(("s3:", "gs:", "file:")):
+        raise Refused(  # The text is not quoted, because it may be a database URL with a password.
+            "The value of --store is not a valid store URL. Use s3://bucket/prefix, gs://bucket/prefix or a directory.",
+            reason=Reason.BAD_SPEC,
+        )
     try:
         parts = urlsplit(text)
     except ValueError as error:
@@ -46,7 +52,7 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
         asked = parse_qs(parts.query, keep_blank_values=True)
         if set(asked) - {"as-of"}:
             raise Refused(f"{text} has an unsupported query parameter. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
-        moment = asked["as-of"][0].replace(" ", "+") if asked else None
+        moment = to_rfc3339(unquote(parts.query.partition("=")[2])) if asked else None
         where = S3Store(bucket=parts.netloc, prefix=prefix, endpoint=endpoint, credentials="", as_of=moment)
         return StoreSpec(s3=where)
     if parts.scheme == "gs":

@@ -31,9 +31,11 @@ from matriarch.engines.postgresql.wal_archive import main as archive
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Body
+from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
@@ -162,6 +164,13 @@ def _newest_good(
     except Refused as error:
         if error.reason != Reason.BACKUP_NOT_FOUND:
             raise
+        if {m.body.kind for m in catalog.read_catalog(store).manifests} == {"logical"} and not holds_sqlite(store):
+            raise Refused(
+                "The store has only logical backups, and point-in-time recovery needs a physical one from before the "
+                "target. Choose a backup from before the target with `matriarch backups`, and restore it with "
+                "--backup NAME --to URL.",
+                reason=Reason.BACKUP_NOT_FOUND,
+            ) from None
         return None
     if choice:
         note(choice)

@@ -27,6 +27,10 @@ from matriarch.repository import spec as repository_spec
 from matriarch.resources.job import job_name
 
 _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>\d{10,20})")
+_WITHOUT_PHYSICAL = (
+    "In a new Restore, name a physical Backup that ended before the target. If there is none, name a logical Backup "
+    "from before the target and omit recoveryTarget: that restores the data as of that Backup."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,8 +131,8 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
     if found and not good and begun is None:
         message = (
-            f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one: "
-            "create a new Restore without recoveryTarget."
+            f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one. "
+            f"{_WITHOUT_PHYSICAL}"
         )
         return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
     fit = known if chosen is not None else [b for b in good if _ended_before(b, wanted)]
@@ -286,7 +290,7 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
     if not physical:
         if wanted is None:
             return None
-        message = f"Backup {name} is logical, and point-in-time recovery needs a physical one: remove recoveryTarget."
+        message = f"Backup {name} is logical, and point-in-time recovery needs a physical one. {_WITHOUT_PHYSICAL}"
         return Verdict(Readiness.STALLED, "LogicalBackup", message)
     if is_suspect(backup):
         message = f"Pages of Backup {name} failed their checksum. Create a new Restore from another Backup."

@@ -1,0 +1,68 @@
+"""Resolve `--from latest` to a Backup from which recovery can reach the target."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from matriarch.cli.kubernetes.cluster import call
+from matriarch.cli.terminal import note
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
+from matriarch.decide.restore.pitr import Target
+from matriarch.decide.sqlite.backup import is_sqlite_backup
+from matriarch.kube.client import Kube, Object
+from matriarch.postgres.lsn import parse_lsn
+from matriarch.repository.records import Record, status
+
+_IN_THE_STORE = (
+    "The store may have physical backups whose Backup resources are gone: a Restore with source.store finds them "
+    "(docs/restore.md)."
+)
+
+
+def latest_for_target(cluster: str, namespace: str | None, target: Target) -> str:
+    """Return the value to use for `--from`. Exits with an error if no Backup can reach the target."""
+
+    async def work(kube: Kube, here: str) -> str:
+        backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == cluster]
+        if any(is_sqlite_backup(status(b).get("backupName")) for b in backups):
+            return "latest"  # The shipped changes are restored, and the Backup only identifies the cluster.
+        name = _choose(cluster, backups, status(await kube.get("DatabaseCluster", here, cluster) or {}), target)
+        note(f"recovery starts from Backup {name}")
+        return name
+
+    return call(work, namespace)
+
+
+def _choose(cluster: str, backups: list[Object], cluster_status: Record, target: Target) -> str:
+    archive = (cluster_status.get("walArchive") or {}).get("store")
+    physical = [
+        PhysicalBackup(
+            name=backup["metadata"]["name"],
+            finished=datetime.fromisoformat(state["finishedAt"]),
+            lsn=parse_lsn(state.get("lsn") or "0/0"),
+            beside_archive=(state.get("store") or {}).get("name") == archive,
+            current_data=state.get("systemIdentifier") == cluster_status.get("systemIdentifier"),
+        )
+        for backup in backups
+        if backup["spec"].get("method") == "physical"
+        and (state := status(backup)).get("phase") == Phase.COMPLETE
+        and (state.get("physical") or {}).get("pages") != "suspect"
+    ]
+    if not physical:
+        raise Refused(
+            f"{cluster} has no good physical Backup, and point-in-time recovery needs one from before the target. "
+            f"{_IN_THE_STORE} Otherwise, choose a logical backup from before the target with `matriarch backups "
+            f"{cluster}`, and restore it by name without a target.",
+            reason=Reason.BACKUP_NOT_FOUND,
+        )
+    if (chosen := choose_for_target(physical, target)) is None:
+        first = min(physical, key=lambda b: b.finished)
+        raise Refused(
+            f"No physical Backup of {cluster} ended before {target.value}. The oldest, {first.name}, ended at "
+            f"{first.finished:%Y-%m-%dT%H:%M:%SZ}. {_IN_THE_STORE}",
+            reason=Reason.TARGET_TOO_EARLY,
+        )
+    return chosen.name
