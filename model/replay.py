@@ -28,7 +28,8 @@ from matriarch.decide.ha.transitions import (
     parse,
 )
 
-MARK = "matriarch.transition: "
+MARK = "matriarch.transition: "  # in the text logs of release 0.3.0
+JSON_MARK = '"logger": "matriarch.transition", "message": "'
 FIRST = "member="  # the same logger says in words what an agent could not explain to itself
 
 
@@ -58,7 +59,7 @@ class Finding:
 
 def entry_of(source: str, number: int, text: str) -> Entry | None:
     """The transition in a line of a log, if it is one. Raises ValueError when it can't be read."""
-    _, _, rest = text.partition(MARK)
+    rest = text.partition(JSON_MARK)[2].partition('"')[0] or text.partition(MARK)[2]
     if not rest.startswith(FIRST):
         return None
     try:

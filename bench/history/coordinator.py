@@ -17,7 +17,7 @@ from dev.host import say
 from matriarch.decide.ha.transitions import LoggedTransition
 from model.replay import entry_of
 
-TIME = len("2026-12-01 12:00:00,000")
+TIME = len('{"time": "2026-12-01T12:00:00.000')
 STEPS = ("promise", "take")
 """A candidate promises last, so that half an election costs a living holder nothing (L2). Then it swaps the Lease."""
 

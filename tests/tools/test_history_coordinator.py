@@ -12,6 +12,7 @@ from bench.history import coordinator
 from bench.history.coordinator import Hunt
 from bench.history.scene import Place
 from bench.processes import Process
+from matriarch.common.log_lines import format_line
 from matriarch.decide.ha.transitions import LoggedTransition, render
 from model.replay import MARK
 
@@ -58,7 +59,8 @@ def test_who_promised_last_is_told_by_the_agents_clocks(tmp_path: Path, monkeypa
     agents = [(Place(n, f"uid-{n}", "node1", None), [Process(i, 1, 0, "python")]) for i, n in enumerate(files)]
     monkeypatch.setattr(coordinator.threading.Thread, "start", lambda _: None)
     hunt = Hunt(tmp_path, agents, "promise")
-    for name, at in (("b", "12:00:01,200"), ("c", "12:00:01,100")):  # both are there at the first look
-        files[name].write_text(f"2026-12-01T12:00:02Z stderr F 2026-12-01 {at} INFO {MARK}{render(LINE)}\n")
+    for name, at in (("b", 1.2), ("c", 1.1)):  # both are there at the first look
+        line = format_line(at, "info", "matriarch.transition", render(LINE))
+        files[name].write_text(f"2026-12-01T12:00:02Z stderr F {line}\n")
     hunt._run()
     assert killed == [0]

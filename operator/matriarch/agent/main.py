@@ -24,6 +24,7 @@ from matriarch.agent.heartbeat.client import HeartbeatClient
 from matriarch.agent.heartbeat.clock_jump import watch_clock
 from matriarch.agent.heartbeat.failure_detector import MISSED
 from matriarch.agent.instance import Instance
+from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.monitoring import MonitorProcess
@@ -360,11 +361,7 @@ def main() -> None:
     if os.environ.get("SSL_CERT_FILE") == os.devnull:
         # The supervisor set this only for our imports; the archiver needs the public CAs.
         del os.environ["SSL_CERT_FILE"]
-    logging.basicConfig(
-        level=os.environ.get("MATRIARCH_LOG_LEVEL", "INFO"),
-        format="%(asctime)s %(levelname)s %(name)s: %(message)s",
-        stream=sys.stderr,
-    )
+    configure_console_logging()
     sslproto.SSLProtocol.max_size = TLS_BUFFER
     asyncio.run(_run_and_exit())
 

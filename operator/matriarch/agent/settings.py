@@ -12,7 +12,7 @@ from typing import get_args
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.logical_slots import synchronized_voters
-from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, GateMode, split_by_presence
+from matriarch.postgres.config.preload import DOOR, JSON_LOG, SYNC_WAIT, GateMode, split_by_presence
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
 
@@ -28,7 +28,9 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
     """Return the settings for the next start or reload. `names` is the `synchronous_standby_names` for a start."""
     config = instance.config
     assert config is not None
-    preload, missing = split_by_presence(config.preload, _libraries(instance.server.paths.bin.parent / "lib"))
+    libraries = _libraries(instance.server.paths.bin.parent / "lib")
+    preload, missing = split_by_presence(config.preload, libraries)
+    preload += split_by_presence([JSON_LOG], libraries)[0]
     instance.report.warnings.pop("libraries", None)
     if missing:
         instance.report.warnings["libraries"] = _missing_libraries_warning(missing)

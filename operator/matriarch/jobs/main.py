@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import signal
 import sys
 from pathlib import Path
 from typing import NoReturn
 
+from matriarch.common.logs import configure_logging
 from matriarch.common.reasons import Reason
 from matriarch.jobs import result as job_result
 from matriarch.jobs import spec as job_spec
@@ -50,7 +50,7 @@ def _leave(result: Result) -> NoReturn:
 
 
 def main() -> NoReturn:
-    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
+    configure_logging(stream=sys.stderr)
     try:
         spec = JobSpec.from_json(os.environ[job_spec.ENVIRONMENT])
     except (KeyError, ValueError) as error:

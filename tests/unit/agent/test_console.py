@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -39,15 +40,34 @@ def test_lines_that_find_no_room_are_lost_and_counted() -> None:
     assert int(lost) > 1000
     assert float(seconds) < 5
     with os.fdopen(reader) as lines:
-        assert lines.readline().startswith("supervisor: line 0 x")
-        for n, line in enumerate(lines, 1):
-            if not line.startswith(f"supervisor: line {n} "):
-                raise AssertionError(line)
-            if n == 2999 - int(lost):
-                break
+        for n in range(3000 - int(lost)):
+            line = json.loads(lines.readline())
+            assert (line["logger"], line["message"].split()[1]) == ("supervisor", str(n))
         assert process.stdin is not None
         process.stdin.write(b"\n")
         process.stdin.close()
-        assert lines.readline() == f"supervisor: last ({lost.decode()} lines were lost before this one)\n"
+        assert json.loads(lines.readline())["message"].startswith(f"{lost.decode()} ")
+        assert json.loads(lines.readline())["message"] == "last"
     assert process.wait(10) == 0
     os.close(report)
+
+
+def test_the_agent_logs_json_and_does_not_wait_for_a_pipe_that_is_never_read() -> None:
+    code = """
+import logging
+from matriarch.agent.log_handler import configure_console_logging
+configure_console_logging()
+try:
+    raise ValueError("é" * 9000 + "cause")
+except ValueError:
+    logging.getLogger("matriarch.agent").exception("two\\nlines")
+for n in range(3000):
+    logging.info("x" * 100)
+"""
+    env = {"PYTHONPATH": str(Path(matriarch.__path__[0]).parent)}
+    with subprocess.Popen([sys.executable, "-c", code], stderr=subprocess.PIPE, env=env) as process:
+        assert process.wait(20) == 0
+        first, *others = map(json.loads, process.stderr)
+    assert (first["level"], first["logger"], first["message"]) == ("error", "matriarch.agent", "two\nlines")
+    assert first["trace"].endswith("écause")
+    assert 0 < len(others) < 3000

@@ -31,7 +31,7 @@ from matriarch.agent.supervisor.presence_port import PORT as PRESENCE_PORT
 from matriarch.agent.supervisor.selector_loop import on_signals, poll_once
 from matriarch.decide.ha.election import SUSPECT
 
-_NAME = "heartbeat"
+_NAME = "matriarch.heartbeat"
 _KEEPALIVE_INTERVAL = BEAT + 40 * MILLISECOND
 """The longest interval between keep-alives to the supervisor.
 

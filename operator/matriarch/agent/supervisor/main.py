@@ -41,7 +41,7 @@ _DECIDES = 10 * SECOND  # time for the agent to show life after PostgreSQL exits
 _STAY_LIMIT = 10 * SECOND  # killed processes that remain for this long are blocked on a disk
 _POSTGRES_NICE = 5
 
-_NAME = "supervisor"
+_NAME = "matriarch.supervisor"
 
 
 class Settings:

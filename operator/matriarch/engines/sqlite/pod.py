@@ -20,6 +20,7 @@ from pathlib import Path
 
 from matriarch.common.errors import MatriarchError
 from matriarch.common.jsonclass import encode
+from matriarch.common.logs import configure_logging
 from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Report
 from matriarch.engines.sqlite.pod_monitor import Monitor
 from matriarch.engines.sqlite.pod_volume import create_database
@@ -67,7 +68,7 @@ def main() -> None:
     parser.add_argument("path", type=Path)
     parser.add_argument("--create", action="store_true", help="create the database if its directory is missing")
     arguments = parser.parse_args()
-    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    configure_logging(stream=sys.stderr)
     monitor = Monitor(arguments.path)
     # As PID 1, the process would ignore SIGTERM. It is safe to end at any point.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
@@ -75,7 +76,8 @@ def main() -> None:
         try:
             create_database(arguments.path)
         except MatriarchError as error:
-            sys.exit(str(error))
+            log.error("%s", error)
+            sys.exit(1)
     server = StatusServer("")
     threading.Thread(target=server.serve_forever, daemon=True).start()
     log.info("watching %s", arguments.path)

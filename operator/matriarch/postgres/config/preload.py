@@ -14,6 +14,11 @@ SYNC_WAIT = "matriarch_syncwait"
 PostgreSQL reports success with a warning.
 """
 
+JSON_LOG = "matriarch_log"
+"""Matriarch's library that writes PostgreSQL's log as JSON while `log_line_prefix` is empty, and counts errors. The
+agent loads it if its image has it, so a controller never asks an older image for it.
+"""
+
 DOOR = "matriarch_door"
 """Matriarch's connection gate library. While the file `CLOSED` exists in the data directory, it makes clients wait
 after authentication instead of rejecting them.

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.postgres.config.preload import GateMode
+from matriarch.postgres.config.preload import JSON_LOG, GateMode
 from matriarch.postgres.standby_names import UNSATISFIABLE
 
 MAIN_FILE = "matriarch.conf"
@@ -167,6 +167,8 @@ def render_main(
 ) -> str:
     """Render matriarch.conf. `floors` are the minimum limits that the data directory or control file requires."""
     values = {**_DEFAULTS, **computed_sizes(settings)}
+    if JSON_LOG in settings.preload:
+        values["log_line_prefix"] = ""  # selects JSON
     values.update({name.lower(): value for name, value in settings.parameters.items()})
     for name in _CHOSEN:
         if re.fullmatch(r"\s*0+\s*[a-zA-Z]*\s*", values.get(name, "")):

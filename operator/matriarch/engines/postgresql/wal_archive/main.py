@@ -18,6 +18,7 @@ from pathlib import Path
 
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.logs import configure_logging
 from matriarch.common.reasons import Reason as StoreReason
 from matriarch.common.throttle import Throttle
 from matriarch.engines.postgresql.wal_archive.archiver import Archiver
@@ -149,11 +150,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
 
 
 def main() -> None:
-    logging.basicConfig(
-        level=os.environ.get("MATRIARCH_LOG_LEVEL", "INFO"),
-        format="%(asctime)s %(levelname)s %(name)s: %(message)s",
-        stream=sys.stderr,
-    )
+    configure_logging(stream=sys.stderr)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text(str(_OOM_SCORE))
     with contextlib.suppress(OSError):
