@@ -14,6 +14,7 @@ import json
 
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.postgres.config.pgbouncer import Pool, render
+from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.pod import USER
@@ -203,6 +204,7 @@ def _container(b: Blueprint, suffix: str) -> Object:
             {"name": "postgres", "containerPort": PORT, "protocol": "TCP"},
             {"name": "control", "containerPort": CONTROL, "protocol": "TCP"},
             {"name": "probes", "containerPort": PROBES, "protocol": "TCP"},
+            {"name": "metrics", "containerPort": METRICS_PORT, "protocol": "TCP"},
         ],
         "readinessProbe": {
             "httpGet": {"path": "/readyz", "port": PROBES},

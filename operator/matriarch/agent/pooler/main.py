@@ -16,9 +16,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.control import Control
 from matriarch.agent.pooler.gate import Gate
+from matriarch.agent.pooler.metrics import serve_metrics
+from matriarch.agent.pooler.output import logged_output
 from matriarch.agent.pooler.primary import connect_to_primary
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
@@ -103,8 +106,11 @@ class Pooler:
         self.endpoints: frozenset[str] | None = None
         """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
 
-    async def run(self) -> int:
-        """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM."""
+    async def run(self, output: int) -> int:
+        """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM.
+
+        PgBouncer logs to the descriptor `output`.
+        """
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.ending.set)
@@ -112,10 +118,10 @@ class Pooler:
         # PgBouncer does not raise it.
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-        child = await asyncio.create_subprocess_exec(PROGRAM, str(self.env.settings))
+        child = await asyncio.create_subprocess_exec(PROGRAM, str(self.env.settings), stderr=output)
         control = Control(self.env.cluster, self.gate, self.tls, lambda: self.up and not self.ending.is_set())
         await control.start()
-        jobs = {"files": self._files, "Service": self._service, "health": self._health}
+        jobs = {"files": self._files, "Service": self._service, "health": self._health, "metrics": self._metrics}
         if self.gate is not None:
             jobs["primary"] = self.gate.run
         tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
@@ -164,6 +170,9 @@ class Pooler:
                 self.up = True
             await asyncio.sleep(1.0 if self.up else 0.1)
 
+    async def _metrics(self) -> None:
+        await serve_metrics(SOCKET)
+
     async def _files(self) -> None:
         """Reload the settings and certificates when their mounted files change. This disconnects no client."""
         while True:
@@ -195,12 +204,10 @@ class Pooler:
 
 
 def main() -> None:
-    logging.basicConfig(
-        level=os.environ.get("MATRIARCH_LOG_LEVEL", "INFO"),
-        format="%(asctime)s %(levelname)s %(name)s: %(message)s",
-        stream=sys.stderr,
-    )
-    sys.exit(asyncio.run(Pooler(Environment.read()).run()))
+    configure_console_logging()
+    with logged_output() as output:
+        status = asyncio.run(Pooler(Environment.read()).run(output))
+    sys.exit(status)
 
 
 if __name__ == "__main__":

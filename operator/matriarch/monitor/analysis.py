@@ -1,0 +1,76 @@
+"""Make reports and inspections in a short-lived child process.
+
+An analysis imports and reads much more than sampling does, and only the end of a process returns all of that memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import json
+import signal
+import sys
+from typing import Any, cast, get_args
+
+from matriarch.common.documents import to_document
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.insights import Topic
+from matriarch.monitor.cache import Cached
+from matriarch.monitor.engine import Engine
+from matriarch.monitor.settings import Settings
+
+TOPICS: tuple[str, ...] = get_args(Topic)
+SUBJECTS = ("report", *TOPICS)
+MAX_AGE = 10.0  # seconds
+TIMEOUT = 60  # seconds
+LOCK_TIMEOUT = 5.0  # seconds
+
+
+class Analyses:
+    """Runs one child at a time, and caches its result."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._command = [sys.executable, "-m", "matriarch.monitor", *settings.arguments, "--analyze"]
+        self._running = asyncio.Lock()
+        self._results = {subject: Cached(functools.partial(self._run, subject), MAX_AGE) for subject in SUBJECTS}
+
+    async def document(self, subject: str) -> Any:
+        """Return the report, with query text, or the inspection of a topic. Raises Refused or Unavailable."""
+        outcome = json.loads(await self._results[subject].get())
+        if "document" not in outcome:
+            raise (Refused if outcome["refused"] else Unavailable)(outcome["message"], reason=outcome["reason"])
+        return outcome["document"]
+
+    async def _run(self, subject: str) -> bytes:
+        async with self._running:
+            child = await asyncio.create_subprocess_exec(*self._command, subject, stdout=asyncio.subprocess.PIPE)
+            try:
+                output, _ = await asyncio.wait_for(child.communicate(), TIMEOUT)
+            except TimeoutError:
+                return _failure(Unavailable(f"The analysis took more than {TIMEOUT} s.", reason="Timeout"))
+            finally:
+                with contextlib.suppress(ProcessLookupError):
+                    child.kill()
+        if child.returncode:
+            message = f"The analysis ended with status {child.returncode}. See the Pod's log for the cause."
+            return _failure(Unavailable(message, reason="AnalysisFailed"))
+        return output
+
+
+def run_analysis(engine: Engine, subject: str) -> None:
+    """Do the child's work: write the outcome to standard output."""
+    signal.alarm(TIMEOUT + 1)  # in case the monitor is killed meanwhile
+    source = engine.source
+    try:
+        with engine.reading(LOCK_TIMEOUT):
+            result = asyncio.run(source.report() if subject == "report" else source.inspect(cast(Topic, subject)))
+        output = json.dumps({"document": to_document(result)}).encode()
+    except MatriarchError as error:
+        output = _failure(error)
+    sys.stdout.buffer.write(output)
+
+
+def _failure(error: MatriarchError) -> bytes:
+    reason = getattr(error, "reason", "Unavailable")
+    return json.dumps({"refused": isinstance(error, Refused), "reason": reason, "message": str(error)}).encode()

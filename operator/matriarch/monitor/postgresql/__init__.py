@@ -1,0 +1,1 @@
+"""Metrics and insights of a PostgreSQL instance."""
