@@ -43,12 +43,18 @@ def endpoints(instances: Iterable[str], addresses: Mapping[str, str]) -> list[di
 
 
 def same_endpoints(slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> bool:
-    """Return whether the slice already has the desired endpoints."""
+    """Return whether the slice already routes to the desired addresses and Pod names."""
 
     def key(items: list[dict[str, Any]]) -> list[tuple[str, str]]:
         return sorted((e["addresses"][0], (e.get("targetRef") or {}).get("name", "")) for e in items)
 
     return key(slice_.get("endpoints") or []) == key(wanted)
+
+
+def _is_current(slice_: Mapping[str, Any], wanted: list[dict[str, Any]]) -> bool:
+    """Return whether the slice has the desired endpoints, including the namespace and uid of each Pod."""
+    references = [e.get("targetRef") for e in slice_.get("endpoints") or []]
+    return same_endpoints(slice_, wanted) and all(e["targetRef"] in references for e in wanted)
 
 
 def _addresses(slice_: Mapping[str, Any]) -> list[str]:
@@ -72,6 +78,7 @@ class Routing:
         self._env = env
         self._slices: dict[str, dict[str, Any]] = {}
         self._labelled: dict[str, str] = {}
+        self._pod_uids: dict[str, str] = {}  # by instance, as announced in the members Service
         self._routes_here: bool | None = None  # None until the -rw slice has been seen
         self._left_here = 0
         self._moved = 0  # when an endpoint of the cluster was last seen to change
@@ -83,6 +90,10 @@ class Routing:
         if before is not None and not same_endpoints(before, slice_.get("endpoints") or []):
             self._moved = boottime()
         self._slices[name] = slice_
+        for endpoint in slice_.get("endpoints") or []:
+            pod = endpoint.get("targetRef") or {}
+            if pod.get("name") == name and pod.get("uid"):  # a member's slice has the name of its Pod
+                self._pod_uids[name] = pod["uid"]
         if name == f"{self._env.cluster}-rw":
             here = self._env.pod_ip in _addresses(slice_)
             first = self._routes_here is None and self._env.pod_ip in _led_before(slice_)  # time unknown, so assume now
@@ -141,14 +152,20 @@ class Routing:
         here = endpoints([self._env.instance], {self._env.instance: self._env.pod_ip})
         await self.write(epoch, {"rw": here}, timeout=timeout)
 
+    def _pod_reference(self, instance: str) -> dict[str, str]:
+        """Return an endpoint's `targetRef`. Istio and Linkerd drop an endpoint without the Pod's namespace and uid."""
+        uid = self._env.pod_uid if instance == self._env.instance else self._pod_uids.get(instance)
+        return {"kind": "Pod", "namespace": self._env.namespace, "name": instance, **({"uid": uid} if uid else {})}
+
     async def _write(self, name: str, epoch: int, wanted: list[dict[str, Any]], timeout: float) -> None:
+        wanted = [{**e, "targetRef": self._pod_reference(e["targetRef"]["name"])} for e in wanted]
         for _ in range(4):
             slice_ = self._slices.get(name)
             if slice_ is None:
                 slice_ = await self._read(name, timeout)
             if epoch_of(slice_) > epoch:
                 raise Superseded(f"EndpointSlice {name} is at epoch {epoch_of(slice_)}")
-            if epoch_of(slice_) == epoch and same_endpoints(slice_, wanted):
+            if epoch_of(slice_) == epoch and _is_current(slice_, wanted):
                 return
             meta = {k: v for k, v in slice_["metadata"].items() if k != "managedFields"}
             notes = {**(meta.get("annotations") or {}), EPOCH: str(epoch), **self._previous_addresses(slice_, wanted)}
@@ -188,12 +205,12 @@ class Routing:
                 "addresses": [self._env.pod_ip],
                 "hostname": self._env.instance,
                 "conditions": {"ready": True, "serving": True, "terminating": False},
-                "targetRef": {"kind": "Pod", "name": self._env.instance, "uid": self._env.pod_uid},
+                "targetRef": self._pod_reference(name),
             }
         ]
         for _ in range(4):
             slice_ = self._slices.get(name) or await self._read(name, timeout)
-            if slice_.get("endpoints") and same_endpoints(slice_, own):
+            if _is_current(slice_, own):
                 return
             meta = {k: v for k, v in slice_["metadata"].items() if k != "managedFields"}
             try:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.config import Environment
 from matriarch.agent.primary import destinations
 from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
@@ -42,7 +43,7 @@ def _slice(addresses: list[str], before: str = "") -> dict[str, Any]:
 
 
 def _routing(pod_ip: str = "192.0.2.1", kube: Any = None) -> Routing:
-    return Routing(kube, SimpleNamespace(cluster="orders", pod_ip=pod_ip, namespace="n"))  # type: ignore[arg-type]
+    return Routing(kube, Environment("orders", "n", "orders-1", pod_ip, "uid", "node", "claim"))
 
 
 @pytest.fixture
@@ -136,7 +137,7 @@ async def test_a_move_writes_down_from_where() -> None:
 
 async def test_a_new_primary_leads_the_write_service_to_itself_and_nothing_else() -> None:
     kube = _Kube()
-    routing = Routing(kube, SimpleNamespace(cluster="orders", instance="orders-2", pod_ip="192.0.2.2"))  # type: ignore[arg-type]
+    routing = Routing(kube, Environment("orders", "n", "orders-2", "192.0.2.2", "uid", "node", "claim"))  # type: ignore[arg-type]
     routing.observe(_slice(["192.0.2.1"]))
     await routing.route_writes_here(4)
     (written,) = kube.written
