@@ -218,6 +218,9 @@ class Lifecycle:
             msg = "a rewind of this data directory did not finish, so it must never be started; re-clone it"
             raise Refused(msg, reason="RewindUnfinished")
         await self._datadir.assert_stopped("start the server")
+        # The kubelet makes a volume group-writable when it applies `fsGroup`, and PostgreSQL refuses such a directory.
+        # Keys get their mode when they are copied, which every start does.
+        await files.in_thread(DISK, self._handle.paths.pgdata.chmod, 0o700)
         await self._check_version(timeout)
         await self._handle.sessions.close()
         self._handle.is_primary = primary
