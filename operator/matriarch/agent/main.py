@@ -271,6 +271,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     reserve = Ballast()
     postgres_files.RESERVE = reserve
     files = await asyncio.to_thread(MemberFiles, reserve=reserve)
+    files.keep_address(env.pod_ip)
     supervisor = await SupervisorClient.connect()
     heartbeat = await HeartbeatClient.connect()
     kube = Kube.connect(timeout=5.0, manager="matriarch-agent")

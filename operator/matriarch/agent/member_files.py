@@ -23,6 +23,7 @@ from typing import Any
 
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.postgres.member_address import ADDRESS_FILE
 
 log = logging.getLogger(__name__)
 
@@ -101,6 +102,7 @@ class MemberFiles:
         self._lease_copy = BackgroundFileWriter("the Lease", self.write_lease)
         self._config_copy = BackgroundFileWriter("the configuration", self.write_config)
         self._settings_copy = BackgroundFileWriter("PostgreSQL's settings", self.write_settings)
+        self._address_copy = BackgroundFileWriter("the Pod's address", self.write_address)
         if not folder.is_dir():
             folder.mkdir(mode=0o700)
             _fsync_folder(folder.parent)
@@ -165,6 +167,14 @@ class MemberFiles:
     def keep_settings(self, settings: dict[str, Any]) -> None:
         """Store PostgreSQL's last working settings in the background."""
         self._settings_copy.keep(settings)
+
+    def keep_address(self, address: str) -> None:
+        """Store the Pod's IP address in the background, for backup Jobs that mount this volume."""
+        self._address_copy.keep({"address": address})
+
+    def write_address(self, content: dict[str, Any]) -> None:
+        """Write the Pod's address if it has changed."""
+        self._write_changed(ADDRESS_FILE, content)
 
     def write_lease(self, lease: dict[str, Any]) -> None:
         """Write the copy of the Lease if it has changed. The caller must ensure that it is the newest."""

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from matriarch.agent.member_files import MemberFiles
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.basebackup import backup as engine
 from matriarch.jobs.result import exit_code
@@ -124,3 +125,24 @@ def test_a_physical_task_says_where_the_files_are() -> None:
             server=ServerSpec(hosts=("orders-2",)),
             backup=BackupTask(method="physical"),
         )
+
+
+async def test_a_member_without_a_dns_record_is_reached_at_the_address_on_its_volume(
+    box: Box, tools: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resolve = socket.getaddrinfo
+
+    def kube_dns(host: Any, *args: Any, **more: Any) -> Any:
+        if str(host).startswith("orders-"):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return resolve(host, *args, **more)
+
+    monkeypatch.setattr(socket, "getaddrinfo", kube_dns)
+    one = await box.primary()
+    system = await one.value("SELECT system_identifier::text FROM pg_control_system()")
+    (tmp_path / "store").mkdir()
+    MemberFiles(one.paths.volume / "member").write_address({"address": one.address})
+
+    other_name = ServerSpec(hosts=("orders-2",), port=box.port, tls=str(tmp_path / "tls"))
+    assert (await job(box, one, tmp_path, system, server=other_name).run()).reason == Reason.CREDENTIALS_REFUSED
+    assert (await job(box, one, tmp_path, system).run()).reason == Reason.COMPLETED

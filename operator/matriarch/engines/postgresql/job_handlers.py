@@ -21,6 +21,7 @@ from matriarch.jobs.backup_result import describe
 from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.jobs.runner import Job, failure, reason_of
 from matriarch.jobs.spec import BackupTask, RestoreTask, VerifyTask
+from matriarch.postgres.member_address import read_member_address
 from matriarch.repository import catalog, expire, integrity, names
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
@@ -102,7 +103,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     return await physical.backup(
         PhysicalBackupRequest(
             store=store,
-            server=Server.from_spec(spec.server, spec.server.hosts[0]),
+            server=Server.from_spec(spec.server, spec.server.hosts[0]).at(read_member_address(Path(task.pgdata))),
             pgdata=Path(task.pgdata),
             key=keys[0] if keys else None,
             chosen=chosen,
