@@ -48,6 +48,16 @@ GOOD: tuple[tuple[str, str, Object], ...] = (
     ),
     ("smallest", "DatabaseCluster", {}),
     ("version as a number", "DatabaseCluster", {"version": 17}),
+    (
+        "parameters as YAML has them",
+        "DatabaseCluster",
+        {"parameters": {"random_page_cost": 1.1, "jit": False, "TimeZone": "Europe/Berlin"}},
+    ),
+    (
+        "overridden parameters as YAML has them",
+        "Restore",
+        {"target": {"cluster": "copy", "overrides": {"parameters": {"random_page_cost": 1.1, "jit": False}}}},
+    ),
     ("one instance", "DatabaseCluster", {"instances": 1}),
     ("names like PostgreSQL's", "DatabaseCluster", {"bootstrap": {"database": "pg_x", "owner": "Postgres"}}),
     ("older word", "DatabaseCluster", {"replication": {"mode": "master-slave"}}),

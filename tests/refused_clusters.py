@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from matriarch.api.cluster.sqlite import SQLITE_SPEC
+from matriarch.postgres.config.reserved_parameters import refusal
 from tests.api_manifests import GCS, REPLICA, S3, SQLITE, Bad, Object, cluster
 
 
@@ -28,11 +29,15 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".replication.reads": {"replication": {"reads": "strict"}},
     ".scheduling.spread": {"scheduling": {"spread": []}},
     ".parameters": {"parameters": {"work_mem": "4MB"}},
+    ".pgHba": {"pgHba": ["hostssl all all 10.0.0.0/8 reject"]},
+    ".tls": {"tls": {"secretName": "orders-server"}},
+    ".monitoring.queries": {"monitoring": {"queries": [{"name": "one", "query": "SELECT 1"}]}},
     ".superuserAccess": {"superuserAccess": False},
     ".bootstrap": {"bootstrap": {"database": "shop"}},
     ".pooler": {"pooler": {"instances": 1}},
     ".backup.walArchive": {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"enabled": True}}},
 }
+_SQLITE_MESSAGES = {rule.field: rule.message for rule in SQLITE_SPEC}
 
 _SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
@@ -67,9 +72,8 @@ CLUSTERS: tuple[Bad, ...] = (
         )
     ),
     *(
-        cluster(f"{rule.field} with sqlite", SQLITE | change, f"spec{rule.field}", rule.message)
-        for rule in SQLITE_SPEC
-        if (change := _POSTGRESQL_ONLY.get(str(rule.field)))
+        cluster(f"{field} with sqlite", SQLITE | change, f"spec{field}", _SQLITE_MESSAGES[field])
+        for field, change in _POSTGRESQL_ONLY.items()
     ),
     cluster(
         "no version",
@@ -170,10 +174,17 @@ CLUSTERS: tuple[Bad, ...] = (
         " spec.replication. Remove it from parameters",
     ),
     cluster(
-        "parameter in capitals",
-        {"parameters": {"Fsync": "off"}},
+        "a parameter of the operator as a boolean",
+        {"parameters": {"fsync": False}},
         "spec.parameters",
-        "parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log",
+        refusal("fsync"),
+    ),
+    cluster(
+        "the WAL level",
+        {"parameters": {"wal_level": "logical"}},
+        "spec.parameters",
+        "parameter wal_level is managed by Matriarch: it is always logical, so logical replication needs no setting."
+        " Remove it from parameters",
     ),
     cluster(
         "quantity with a wrong unit",

@@ -147,6 +147,8 @@ def _resolved(schema: Schema, shared: Mapping[str, Any], path: str) -> Schema:
 
 
 def _check_type(made: Schema, path: str) -> None:
+    if made.get(f"{_SPECIAL}preserve-unknown-fields") and "type" not in made:
+        return
     if made.get(f"{_SPECIAL}int-or-string"):
         if "type" in made:
             raise Refused(f"{path}: int-or-string stands without a type")

@@ -51,6 +51,8 @@ def _type(part: dict[str, Any]) -> str:
         return " \\| ".join(f"`{value}`" for value in part["enum"])
     if part.get("x-kubernetes-int-or-string"):
         return "integer or string"
+    if "type" not in part:
+        return "string, number or boolean"
     kind = str(part["type"])
     if kind == "array":
         keys = part.get("x-kubernetes-list-map-keys")

@@ -12,12 +12,11 @@ spec:
   storage:
     size: 10Gi
   parameters:
-    # Integers need no quotes. Words, fractions and sizes must be strings.
     max_connections: 200
     work_mem: 64MB
     statement_timeout: 30s
-    jit: "off"
-    random_page_cost: "1.1"
+    jit: off
+    random_page_cost: 1.1
     # The image includes auth_delay, auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements and
     # pgaudit.
     shared_preload_libraries: pg_stat_statements, pgaudit

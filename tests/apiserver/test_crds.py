@@ -72,6 +72,25 @@ def test_a_bad_spec_is_refused_in_these_words(http: Http, namespace: str, case: 
     assert [(field, message.split(": ", 2)[2]) for field, message in causes] == [(case.field, case.message)]
 
 
+@pytest.mark.parametrize("value", [[], ["pgaudit"], {}, {"log": "ddl"}, "x" * 4097])
+def test_a_parameter_value_is_a_short_scalar(http: Http, namespace: str, value: object) -> None:
+    answer = http.create(manifest("DatabaseCluster", {"parameters": {"pgaudit": value}}), namespace)
+    assert answer.code == 422
+    assert "spec.parameters.pgaudit" in dict(answer.causes)
+
+
+def test_the_parameters_of_a_restore_cannot_change(http: Http, namespace: str) -> None:
+    def restore(cost: float) -> dict[str, Any]:
+        overrides = {"parameters": {"random_page_cost": cost}}
+        return manifest("Restore", {"target": {"cluster": "copy", "overrides": overrides}})
+
+    assert http.create(restore(1.1), namespace).code == 201
+    labelled = restore(1.1)
+    labelled["metadata"]["labels"] = {"team": "shop"}
+    assert http.merge(labelled, namespace).code == 200
+    assert http.merge(restore(1.2), namespace).code == 422
+
+
 def test_kubectl_shows_those_words(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError) as refused:
         _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"fsync": "off"}}))

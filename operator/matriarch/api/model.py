@@ -176,6 +176,16 @@ def int_or_string(max_length: int, pattern: str | None = None, *, minimum: int |
     return (BeforeValidator(_text), WithJsonSchema(schema))
 
 
+def scalar(max_length: int) -> Any:
+    """Return annotations for a field that accepts a string, a number or a boolean, and parses to a string.
+
+    A structural schema has no unions, so the field has no type. Its bounds are ones that no list and no map can meet.
+    """
+    no_collections = {"minItems": 1, "maxItems": 0, "minProperties": 1, "maxProperties": 0}
+    schema = {"x-kubernetes-preserve-unknown-fields": True, "maxLength": max_length, **no_collections}
+    return (BeforeValidator(_text), WithJsonSchema(schema))
+
+
 def _text(value: object) -> object:
     if isinstance(value, bool):
         return "on" if value else "off"

@@ -13,7 +13,7 @@ from pydantic import Field
 
 from matriarch.api.backup.options import MAX_RATE
 from matriarch.api.backup.stores import ONE_KIND, BackupSettings, EncryptionKeyRef, GcsStore, LocalStore, S3Store
-from matriarch.api.cluster.postgresql import Bootstrap, ParameterValue
+from matriarch.api.cluster.postgresql import Bootstrap, Parameters
 from matriarch.api.cluster.rules import PARAMETERS, not_backup, not_pooler
 from matriarch.api.cluster.spec import Annotations, Resources, Scheduling, SecretName
 from matriarch.api.model import (
@@ -165,7 +165,7 @@ class Overrides(Model):
     storage: StorageOverride | None = None
     resources: Resources | None = None
     scheduling: Scheduling | None = None
-    parameters: Annotated[dict[str, ParameterValue], Field(max_length=200)] | None = None
+    parameters: Parameters | None = None
     """Merged by name over the source cluster's parameters."""
     backup: BackupSettings | None = None
     """Replaces the source cluster's stores."""

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from typing import Annotated, ClassVar
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from matriarch.api.cluster.rules import BOOTSTRAP
-from matriarch.api.model import LIST_ATOMIC, Model, ObjectName, Rule, int_or_string
+from matriarch.api.model import LIST_ATOMIC, Model, ObjectName, Rule, scalar
 
-ParameterValue = Annotated[str, *int_or_string(4096)]
-Parameters = Annotated[dict[str, ParameterValue], Field(max_length=200)]
+
+def _lower_case_names(parameters: dict[str, str]) -> dict[str, str]:
+    """PostgreSQL ignores the case of names, and its manual writes some with capitals, such as `TimeZone`."""
+    return {name.lower(): value for name, value in parameters.items()}
+
+
+ParameterValue = Annotated[str, *scalar(4096)]
+Parameters = Annotated[dict[str, ParameterValue], Field(max_length=200), AfterValidator(_lower_case_names)]
 HbaRules = Annotated[list[Annotated[str, Field(max_length=512)]], Field(max_length=64, json_schema_extra=LIST_ATOMIC)]
 
 

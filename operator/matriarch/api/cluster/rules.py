@@ -19,7 +19,6 @@ VERSIONS = ("17",)
 """Major versions of PostgreSQL that this release runs."""
 
 NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
-PARAMETER_NAME = r"^[a-z_][a-z0-9_]*([.][a-z_][a-z0-9_]*)?$"
 
 
 def _words(names: tuple[str, ...]) -> str:
@@ -28,31 +27,21 @@ def _words(names: tuple[str, ...]) -> str:
 
 # --- parameters ---------------------------------------------------------------------------------------------------
 
-LOWER_CASE = Rule(
-    cel=f"!has(self.parameters) || self.parameters.all(name, name.matches('{PARAMETER_NAME}'))",
-    message="parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log",
-    field=".parameters",
-    broken=lambda s: not all(re.fullmatch(PARAMETER_NAME, name) for name in s.parameters or {}),
-)
-
 
 def _sets(name: str) -> Callable[[Any], bool]:
     return lambda spec: name in (spec.parameters or {})
 
 
-# There is one rule per name because a key lookup is cheap. A single rule that searched for the key to name in its
-# message would exceed the CRD's CEL cost budget.
-PARAMETERS: tuple[Rule, ...] = (
-    LOWER_CASE,
-    *(
-        Rule(
-            cel=f"!has(self.parameters) || !('{name}' in self.parameters)",
-            message=refusal(name),
-            field=".parameters",
-            broken=_sets(name),
-        )
-        for name in OWNED
-    ),
+# The values have no type in the schema, so CEL reaches the map only through `dyn` and cannot iterate over it within its
+# cost budget. There is therefore one rule per name, and only the controller recognizes a name with capitals.
+PARAMETERS: tuple[Rule, ...] = tuple(
+    Rule(
+        cel=f"!has(dyn(self).parameters) || !has(dyn(self).parameters.{name})",
+        message=refusal(name),
+        field=".parameters",
+        broken=_sets(name),
+    )
+    for name in OWNED
 )
 
 # --- DatabaseCluster ----------------------------------------------------------------------------------------------

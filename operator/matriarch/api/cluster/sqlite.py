@@ -26,6 +26,9 @@ _POSTGRESQL_ONLY = {
     "replication.reads": _ONE_FILE,
     "scheduling.spread": _ONE_FILE,
     "parameters": "each connection sets its own pragmas",
+    "pgHba": _NO_SERVER,
+    "tls": _NO_SERVER,
+    "monitoring.queries": "custom metrics are read from a PostgreSQL server",
     "superuserAccess": "SQLite has no roles",
     "bootstrap": "SQLite has no roles or database names",
     "pooler": _NO_SERVER,
@@ -36,7 +39,8 @@ _POSTGRESQL_ONLY = {
 
 def _refuse(path: str, why: str) -> Rule:
     parts = path.split(".")
-    is_set = " && ".join(f"has(self.{'.'.join(parts[: n + 1])})" for n in range(len(parts)))
+    spec_cel = "dyn(self)" if path == "parameters" else "self"  # see PARAMETERS in rules.py
+    is_set = " && ".join(f"has({spec_cel}.{'.'.join(parts[: n + 1])})" for n in range(len(parts)))
 
     def broken(spec: Any) -> bool:
         value = spec

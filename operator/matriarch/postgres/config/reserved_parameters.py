@@ -23,6 +23,10 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("data_sync_retry", "ignore_checksum_failure", "ignore_invalid_pages", "zero_damaged_pages"),
     ),
     (
+        "it is always logical, so logical replication needs no setting",
+        ("wal_level",),
+    ),
+    (
         "replication and failover depend on it; use spec.replication",
         (
             "hot_standby",
@@ -34,7 +38,6 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
             "sync_replication_slots",
             "synchronized_standby_slots",
             "synchronous_standby_names",
-            "wal_level",
             "wal_log_hints",
             "wal_receiver_create_temp_slot",
             "wal_receiver_status_interval",
