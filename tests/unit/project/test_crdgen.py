@@ -50,7 +50,7 @@ def _all() -> list[tuple[str, dict[str, Any]]]:
 def test_every_part_is_structural() -> None:
     for path, schema in _all():
         assert not FORBIDDEN & set(schema), path
-        if schema.get("x-kubernetes-int-or-string") or path.endswith("parameters.*"):
+        if schema.get("x-kubernetes-int-or-string") or path.endswith("parameters[]"):
             assert "type" not in schema, path
         else:
             assert schema["type"] in TYPES, path

@@ -434,368 +434,365 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .parameters
-                          message: parameter names must be in lower case with at most one dot, as in work_mem and pgaudit.log
-                          rule: '!has(self.parameters) || self.parameters.all(name, name.matches(''^[a-z_][a-z0-9_]*([.][a-z_][a-z0-9_]*)?$''))'
-                        - fieldPath: .parameters
                           message: 'parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must
                             be on disk. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''fsync'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.fsync)'
                         - fieldPath: .parameters
                           message: 'parameter full_page_writes is managed by Matriarch: it stays on, because an acknowledged
                             write must be on disk. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''full_page_writes'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.full_page_writes)'
                         - fieldPath: .parameters
                           message: 'parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged
                             write must be on disk. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''data_checksums'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_checksums)'
                         - fieldPath: .parameters
                           message: 'parameter synchronous_commit is managed by Matriarch: it stays on, because a failover
                             could otherwise lose acknowledged writes; a session may lower it for itself. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''synchronous_commit'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronous_commit)'
                         - fieldPath: .parameters
                           message: 'parameter data_sync_retry is managed by Matriarch: it hides damaged data, and damage must
                             stop the instance. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''data_sync_retry'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_sync_retry)'
                         - fieldPath: .parameters
                           message: 'parameter ignore_checksum_failure is managed by Matriarch: it hides damaged data, and
                             damage must stop the instance. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ignore_checksum_failure'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ignore_checksum_failure)'
                         - fieldPath: .parameters
                           message: 'parameter ignore_invalid_pages is managed by Matriarch: it hides damaged data, and damage
                             must stop the instance. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ignore_invalid_pages'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ignore_invalid_pages)'
                         - fieldPath: .parameters
                           message: 'parameter zero_damaged_pages is managed by Matriarch: it hides damaged data, and damage
                             must stop the instance. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''zero_damaged_pages'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.zero_damaged_pages)'
+                        - fieldPath: .parameters
+                          message: 'parameter wal_level is managed by Matriarch: it is always logical, so logical replication
+                            needs no setting. Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_level)'
                         - fieldPath: .parameters
                           message: 'parameter hot_standby is managed by Matriarch: replication and failover depend on it;
                             use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''hot_standby'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hot_standby)'
                         - fieldPath: .parameters
                           message: 'parameter hot_standby_feedback is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''hot_standby_feedback'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hot_standby_feedback)'
                         - fieldPath: .parameters
                           message: 'parameter max_slot_wal_keep_size is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''max_slot_wal_keep_size'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.max_slot_wal_keep_size)'
                         - fieldPath: .parameters
                           message: 'parameter primary_conninfo is managed by Matriarch: replication and failover depend on
                             it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''primary_conninfo'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.primary_conninfo)'
                         - fieldPath: .parameters
                           message: 'parameter primary_slot_name is managed by Matriarch: replication and failover depend on
                             it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''primary_slot_name'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.primary_slot_name)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_min_apply_delay is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_min_apply_delay'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_min_apply_delay)'
                         - fieldPath: .parameters
                           message: 'parameter sync_replication_slots is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''sync_replication_slots'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.sync_replication_slots)'
                         - fieldPath: .parameters
                           message: 'parameter synchronized_standby_slots is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''synchronized_standby_slots'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronized_standby_slots)'
                         - fieldPath: .parameters
                           message: 'parameter synchronous_standby_names is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''synchronous_standby_names'' in self.parameters)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_level is managed by Matriarch: replication and failover depend on it; use
-                            spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_level'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronous_standby_names)'
                         - fieldPath: .parameters
                           message: 'parameter wal_log_hints is managed by Matriarch: replication and failover depend on it;
                             use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_log_hints'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_log_hints)'
                         - fieldPath: .parameters
                           message: 'parameter wal_receiver_create_temp_slot is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_receiver_create_temp_slot'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_create_temp_slot)'
                         - fieldPath: .parameters
                           message: 'parameter wal_receiver_status_interval is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_receiver_status_interval'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_status_interval)'
                         - fieldPath: .parameters
                           message: 'parameter wal_receiver_timeout is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_receiver_timeout'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_timeout)'
                         - fieldPath: .parameters
                           message: 'parameter wal_retrieve_retry_interval is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_retrieve_retry_interval'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_retrieve_retry_interval)'
                         - fieldPath: .parameters
                           message: 'parameter wal_sender_timeout is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''wal_sender_timeout'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_sender_timeout)'
                         - fieldPath: .parameters
                           message: 'parameter archive_cleanup_command is managed by Matriarch: the agent manages recovery;
                             create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''archive_cleanup_command'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_cleanup_command)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_end_command is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_end_command'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_end_command)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_action is managed by Matriarch: the agent manages recovery;
                             create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_action'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_action)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_inclusive is managed by Matriarch: the agent manages recovery;
                             create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_inclusive'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_inclusive)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_lsn is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_lsn'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_lsn)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_name is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_name'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_name)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_time is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_time'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_time)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_timeline is managed by Matriarch: the agent manages recovery;
                             create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_timeline'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_timeline)'
                         - fieldPath: .parameters
                           message: 'parameter recovery_target_xid is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''recovery_target_xid'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_xid)'
                         - fieldPath: .parameters
                           message: 'parameter restore_command is managed by Matriarch: the agent manages recovery; create
                             a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''restore_command'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.restore_command)'
                         - fieldPath: .parameters
                           message: 'parameter update_process_title is managed by Matriarch: the agent reads the process title
                             to see what recovery is waiting for. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''update_process_title'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.update_process_title)'
                         - fieldPath: .parameters
                           message: 'parameter archive_command is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''archive_command'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_command)'
                         - fieldPath: .parameters
                           message: 'parameter archive_library is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''archive_library'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_library)'
                         - fieldPath: .parameters
                           message: 'parameter archive_mode is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''archive_mode'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_mode)'
                         - fieldPath: .parameters
                           message: 'parameter archive_timeout is managed by Matriarch: WAL archiving depends on it; use spec.backup.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''archive_timeout'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_timeout)'
                         - fieldPath: .parameters
                           message: 'parameter bonjour is managed by Matriarch: clients and instances rely on it to connect.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''bonjour'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.bonjour)'
                         - fieldPath: .parameters
                           message: 'parameter bonjour_name is managed by Matriarch: clients and instances rely on it to connect.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''bonjour_name'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.bonjour_name)'
                         - fieldPath: .parameters
                           message: 'parameter cluster_name is managed by Matriarch: clients and instances rely on it to connect.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''cluster_name'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.cluster_name)'
                         - fieldPath: .parameters
                           message: 'parameter listen_addresses is managed by Matriarch: clients and instances rely on it to
                             connect. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''listen_addresses'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.listen_addresses)'
                         - fieldPath: .parameters
                           message: 'parameter port is managed by Matriarch: clients and instances rely on it to connect. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''port'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.port)'
                         - fieldPath: .parameters
                           message: 'parameter unix_socket_directories is managed by Matriarch: clients and instances rely
                             on it to connect. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''unix_socket_directories'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_directories)'
                         - fieldPath: .parameters
                           message: 'parameter unix_socket_group is managed by Matriarch: clients and instances rely on it
                             to connect. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''unix_socket_group'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_group)'
                         - fieldPath: .parameters
                           message: 'parameter unix_socket_permissions is managed by Matriarch: clients and instances rely
                             on it to connect. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''unix_socket_permissions'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_permissions)'
                         - fieldPath: .parameters
                           message: 'parameter gss_accept_delegation is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''gss_accept_delegation'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.gss_accept_delegation)'
                         - fieldPath: .parameters
                           message: 'parameter krb_caseins_users is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''krb_caseins_users'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.krb_caseins_users)'
                         - fieldPath: .parameters
                           message: 'parameter krb_server_keyfile is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''krb_server_keyfile'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.krb_server_keyfile)'
                         - fieldPath: .parameters
                           message: 'parameter password_encryption is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''password_encryption'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.password_encryption)'
                         - fieldPath: .parameters
                           message: 'parameter ssl is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_ca_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_ca_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ca_file)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_cert_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_cert_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_cert_file)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_ciphers is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_ciphers'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ciphers)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_crl_dir is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_crl_dir'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_crl_dir)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_crl_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_crl_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_crl_file)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_dh_params_file is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_dh_params_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_dh_params_file)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_ecdh_curve is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_ecdh_curve'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ecdh_curve)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_key_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_key_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_key_file)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_max_protocol_version is managed by Matriarch: the operator configures TLS
                             and authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_max_protocol_version'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_max_protocol_version)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_min_protocol_version is managed by Matriarch: the operator configures TLS
                             and authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_min_protocol_version'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_min_protocol_version)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_passphrase_command is managed by Matriarch: the operator configures TLS
                             and authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_passphrase_command'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_passphrase_command)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_passphrase_command_supports_reload is managed by Matriarch: the operator
                             configures TLS and authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_passphrase_command_supports_reload'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_passphrase_command_supports_reload)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_prefer_server_ciphers is managed by Matriarch: the operator configures TLS
                             and authentication. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ssl_prefer_server_ciphers'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_prefer_server_ciphers)'
                         - fieldPath: .parameters
                           message: 'parameter config_file is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''config_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.config_file)'
                         - fieldPath: .parameters
                           message: 'parameter data_directory is managed by Matriarch: file locations in the container are
                             fixed. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''data_directory'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_directory)'
                         - fieldPath: .parameters
                           message: 'parameter dynamic_library_path is managed by Matriarch: file locations in the container
                             are fixed. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''dynamic_library_path'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.dynamic_library_path)'
                         - fieldPath: .parameters
                           message: 'parameter external_pid_file is managed by Matriarch: file locations in the container are
                             fixed. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''external_pid_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.external_pid_file)'
                         - fieldPath: .parameters
                           message: 'parameter hba_file is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''hba_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hba_file)'
                         - fieldPath: .parameters
                           message: 'parameter ident_file is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''ident_file'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ident_file)'
                         - fieldPath: .parameters
                           message: 'parameter jit_provider is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''jit_provider'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.jit_provider)'
                         - fieldPath: .parameters
                           message: 'parameter stats_temp_directory is managed by Matriarch: file locations in the container
                             are fixed. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''stats_temp_directory'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.stats_temp_directory)'
                         - fieldPath: .parameters
                           message: 'parameter allow_alter_system is managed by Matriarch: the agent decides when PostgreSQL
                             restarts and with which settings. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''allow_alter_system'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.allow_alter_system)'
                         - fieldPath: .parameters
                           message: 'parameter exit_on_error is managed by Matriarch: the agent decides when PostgreSQL restarts
                             and with which settings. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''exit_on_error'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.exit_on_error)'
                         - fieldPath: .parameters
                           message: 'parameter restart_after_crash is managed by Matriarch: the agent decides when PostgreSQL
                             restarts and with which settings. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''restart_after_crash'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.restart_after_crash)'
                         - fieldPath: .parameters
                           message: 'parameter event_source is managed by Matriarch: logs go to the container''s output. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''event_source'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.event_source)'
                         - fieldPath: .parameters
                           message: 'parameter log_destination is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''log_destination'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_destination)'
                         - fieldPath: .parameters
                           message: 'parameter log_directory is managed by Matriarch: logs go to the container''s output. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''log_directory'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_directory)'
                         - fieldPath: .parameters
                           message: 'parameter log_file_mode is managed by Matriarch: logs go to the container''s output. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''log_file_mode'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_file_mode)'
                         - fieldPath: .parameters
                           message: 'parameter log_filename is managed by Matriarch: logs go to the container''s output. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''log_filename'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_filename)'
                         - fieldPath: .parameters
                           message: 'parameter log_rotation_age is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''log_rotation_age'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_rotation_age)'
                         - fieldPath: .parameters
                           message: 'parameter log_rotation_size is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''log_rotation_size'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_rotation_size)'
                         - fieldPath: .parameters
                           message: 'parameter log_truncate_on_rotation is managed by Matriarch: logs go to the container''s
                             output. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''log_truncate_on_rotation'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_truncate_on_rotation)'
                         - fieldPath: .parameters
                           message: 'parameter logging_collector is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''logging_collector'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.logging_collector)'
                         - fieldPath: .parameters
                           message: 'parameter syslog_facility is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''syslog_facility'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_facility)'
                         - fieldPath: .parameters
                           message: 'parameter syslog_ident is managed by Matriarch: logs go to the container''s output. Remove
                             it from parameters'
-                          rule: '!has(self.parameters) || !(''syslog_ident'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_ident)'
                         - fieldPath: .parameters
                           message: 'parameter syslog_sequence_numbers is managed by Matriarch: logs go to the container''s
                             output. Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''syslog_sequence_numbers'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_sequence_numbers)'
                         - fieldPath: .parameters
                           message: 'parameter syslog_split_messages is managed by Matriarch: logs go to the container''s output.
                             Remove it from parameters'
-                          rule: '!has(self.parameters) || !(''syslog_split_messages'' in self.parameters)'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_split_messages)'
                       properties:
                         instances:
                           description: Defaults to the source cluster's count.
@@ -939,8 +936,12 @@ spec:
                           maxProperties: 200
                           type: object
                           additionalProperties:
+                            maxItems: 0
                             maxLength: 4096
-                            x-kubernetes-int-or-string: true
+                            maxProperties: 0
+                            minItems: 1
+                            minProperties: 1
+                            x-kubernetes-preserve-unknown-fields: true
                         backup:
                           description: Replaces the source cluster's stores.
                           required:
