@@ -1,0 +1,63 @@
+"""Open the database at Prisma's `DATABASE_URL` as a source of insights, without Kubernetes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import urlencode
+
+import asyncpg
+
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.engines.postgresql import server as postgresql
+from matriarch.insights.postgresql.reader import ERRORS
+from matriarch.insights.postgresql.server import Server
+from matriarch.insights.postgresql.source import PostgresSource
+from matriarch.insights.source import Source
+from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.migrations.statements import quote
+
+
+def open_source(url: str, history_path: str | os.PathLike[str] | None = None, *, queries: Sequence[str] = ()) -> Source:
+    """Return the source of either engine. It connects on first use. Raises Refused (BadSpec) for an invalid URL.
+
+    Without `history_path`, the history is kept in memory. `queries` are the statements to plan on SQLite.
+    """
+    if is_sqlite_url(url):
+        return SqliteSource(sqlite_path(url), history_path, queries=queries)
+    return PostgresSource(postgresql_server(url), history_path)
+
+
+def postgresql_server(url: str) -> Server:
+    """Return the server of `url`. Only the URL's database is analyzed, or all if it names none."""
+    target = postgresql.Server.from_url(url.strip().strip("\"'"))
+
+    async def connect(database: str) -> asyncpg.Connection[Any]:
+        return await _connect(target, database)
+
+    databases = (target.database,) if target.database else None
+    return Server(target.address, connect, connect, target.database or "postgres", databases)
+
+
+async def _connect(target: postgresql.Server, database: str) -> asyncpg.Connection[Any]:
+    """Connect as the application does. The settings of `Server.connect` suit dumps, and forbid reading views."""
+    shared = {name: value for name, value in target.settings.items() if name in postgresql.ASYNCPG_SETTINGS}
+    if ":" in shared.get("host", ""):
+        shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
+    settings = {"application_name": "matriarch insights"}
+    if "options" in target.settings:
+        settings["options"] = target.settings["options"]
+    if target.schema and target.schema != "public":  # PgBouncer refuses the setting, and public is the default.
+        settings["search_path"] = quote(target.schema)
+    try:
+        return await asyncpg.connect(
+            f"postgresql:///?{urlencode(shared)}",
+            database=database,
+            password=target.password,
+            timeout=postgresql.CONNECT_TIMEOUT,
+            statement_cache_size=0,
+            server_settings=settings,
+        )
+    except (*ERRORS, ValueError) as error:
+        raise postgresql.explain_connect(error, target.address, database) from error

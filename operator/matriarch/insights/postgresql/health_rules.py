@@ -1,0 +1,276 @@
+"""Decide which facts about a PostgreSQL server need attention. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from matriarch.common.insights import Finding, Severity, Value
+from matriarch.insights.postgresql import health_facts as facts
+
+MIB = 1 << 20
+LOCK_WAIT_SECONDS = 1.0  # as log_lock_waits with the default deadlock_timeout
+CRITICAL_LOCK_WAIT_SECONDS = 60.0
+IDLE_SECONDS = 300.0
+CONNECTION_SHARE, CRITICAL_CONNECTION_SHARE = 0.8, 0.95
+AGE, CRITICAL_AGE = 500_000_000, 1_500_000_000  # PostgreSQL refuses writes shortly before 2**31
+SLOT_BYTES, SLOT_SECONDS = 256 * MIB, 3600.0
+DEAD_ROWS, DEAD_SHARE = 10_000, 0.4  # By default, autovacuum starts at a share of 1/6.
+BLOAT_BYTES = 32 * MIB
+TABLE_BLOAT_SHARE, INDEX_BLOAT_SHARE = 0.5, 0.7  # Random inserts leave a healthy B-tree up to half empty.
+SEQUENCE_SHARE, CRITICAL_SEQUENCE_SHARE = 0.75, 0.9
+
+_BACKUP_APPLICATIONS = ("pg_dump", "matriarch")
+
+
+def _severity(*, critical: bool) -> Severity:
+    return "critical" if critical else "warning"
+
+
+def _rounded(seconds: float | None) -> float | None:
+    return None if seconds is None else round(seconds, 1)
+
+
+def _session_evidence(session: facts.Session) -> dict[str, Value]:
+    return {
+        "pid": session.pid,
+        "role": session.role,
+        "application": session.application,
+        "state": session.state,
+        "transactionSeconds": _rounded(session.transaction_seconds),
+    }
+
+
+def blocking_chains(sessions: Sequence[facts.Session]) -> Iterator[Finding]:
+    """Report each session that blocks others without waiting itself. PostgreSQL resolves cycles on its own."""
+    by_pid = {session.pid: session for session in sessions}
+    waiters: dict[int, set[int]] = defaultdict(set)
+    for session in sessions:
+        for blocker in session.blocked_by:
+            waiters[blocker].add(session.pid)
+    for pid in sorted(waiters):
+        root = by_pid.get(pid, facts.Session(pid))
+        if root.blocked_by:
+            continue
+        blocked: set[int] = set()
+        level, depth = waiters[pid], 0
+        while level:
+            blocked |= level
+            level = {waiter for each in level for waiter in waiters.get(each, ())} - blocked
+            depth += 1
+        longest = max((by_pid[each] for each in blocked), key=lambda session: session.waiting_seconds)
+        if longest.waiting_seconds < LOCK_WAIT_SECONDS:
+            continue
+        name = f"process {pid}" if pid else "a prepared transaction"
+        yield Finding(
+            id="blocking-chain",
+            severity=_severity(critical=longest.waiting_seconds >= CRITICAL_LOCK_WAIT_SECONDS),
+            subject=name,
+            title=f"{name.capitalize()} blocks {len(blocked)} session{'s' * (len(blocked) != 1)}",
+            fix="Commit or roll back its transaction. Terminating the process rolls the transaction back."
+            if pid
+            else "Find it in pg_prepared_xacts, and end it with COMMIT PREPARED or ROLLBACK PREPARED.",
+            evidence={
+                **_session_evidence(root),
+                "blockedSessions": len(blocked),
+                "blockedPids": ", ".join(map(str, sorted(blocked)[:20])),
+                "chainDepth": depth,
+                "waitingSeconds": _rounded(longest.waiting_seconds),
+            },
+            sql=f"SELECT pg_terminate_backend({pid});" if pid else None,
+            database=root.database or longest.database,
+            query=root.query,
+        )
+
+
+def idle_transactions(sessions: Iterable[facts.Session]) -> Iterator[Finding]:
+    for session in sessions:
+        if session.state != "idle in transaction" or (session.state_seconds or 0) < IDLE_SECONDS:
+            continue
+        is_backup = (session.application or "").startswith(_BACKUP_APPLICATIONS)
+        yield Finding(
+            id="idle-transaction",
+            severity="info" if is_backup else "warning",
+            subject=f"process {session.pid}",
+            title=f"Process {session.pid} is idle in a transaction, which keeps its locks and can hold back vacuum",
+            fix="A running backup holds its snapshot this way. Wait for it to finish."
+            if is_backup
+            else "Make the application commit or roll back, and set idle_in_transaction_session_timeout.",
+            evidence={**_session_evidence(session), "idleSeconds": _rounded(session.state_seconds)},
+            sql=None if is_backup else f"SELECT pg_terminate_backend({session.pid});",
+            database=session.database,
+            query=session.query,
+        )
+
+
+def forgotten_transactions(prepared: Iterable[facts.PreparedTransaction]) -> Iterator[Finding]:
+    for each in prepared:
+        if each.age_seconds >= IDLE_SECONDS:
+            yield Finding(
+                id="prepared-transaction",
+                severity="warning",
+                subject=f"transaction {each.transaction_id}",
+                title=f"The prepared transaction {each.transaction_id} keeps its locks and holds back vacuum",
+                fix="Find it in pg_prepared_xacts, and end it with COMMIT PREPARED or ROLLBACK PREPARED.",
+                evidence={"ageSeconds": _rounded(each.age_seconds)},
+                database=each.database,
+            )
+
+
+def connections_near_limit(limits: Iterable[facts.ConnectionLimit]) -> Iterator[Finding]:
+    for limit in limits:
+        if limit.used < limit.allowed * CONNECTION_SHARE:
+            continue
+        subject = "server" if limit.scope == "server" else f"{limit.scope} {limit.name}"
+        setting = "max_connections" if limit.scope == "server" else "its CONNECTION LIMIT"
+        yield Finding(
+            id="connections-near-limit",
+            severity=_severity(critical=limit.used >= limit.allowed * CRITICAL_CONNECTION_SHARE),
+            subject=subject,
+            title=f"The {subject} uses {limit.used} of {limit.allowed} connections",
+            fix="`matriarch inspect connections` shows the clients. Shrink their pools, connect through a pooler, or "
+            f"raise {setting}.",
+            evidence={"connections": limit.used, "allowedConnections": limit.allowed},
+        )
+
+
+def wraparound(ages: Iterable[facts.DatabaseAge]) -> Iterator[Finding]:
+    for each in ages:
+        # Autovacuum does not have to freeze before freeze_max_age, so reaching that age is normal.
+        if each.age < min(max(AGE, each.freeze_max_age * 1.25), CRITICAL_AGE):
+            continue
+        yield Finding(
+            id="wraparound",
+            severity=_severity(critical=each.age >= CRITICAL_AGE),
+            subject=f"{each.counter} IDs of {each.database}",
+            title=f"The database {each.database} has used {each.age / 2**31:.0%} of its {each.counter} IDs",
+            fix="End old transactions and drop abandoned replication slots, then vacuum this database as a superuser. "
+            "PostgreSQL refuses writes when the IDs run out.",
+            evidence={"age": each.age, "freezeMaxAge": each.freeze_max_age, "remainingIds": 2**31 - each.age},
+            sql="VACUUM;",
+            database=each.database,
+        )
+
+
+def inactive_slots(slots: Iterable[facts.InactiveSlot]) -> Iterator[Finding]:
+    for slot in slots:
+        harmful = slot.lost or (slot.retained_bytes or 0) >= SLOT_BYTES
+        if slot.on_standby and not harmful:
+            continue  # A standby keeps copies of the primary's slots for a failover.
+        effect = "has lost the WAL that it needs" if slot.lost else "is inactive, and retains WAL"
+        yield Finding(
+            id="inactive-slot",
+            severity="warning" if harmful or (slot.inactive_seconds or 0) >= SLOT_SECONDS else "info",
+            subject=slot.name,
+            title=f"The replication slot {slot.name} {effect}",
+            fix="Drop the slot, and set up its replica or subscriber again."
+            if slot.lost
+            else "Start its replica or subscriber again. Drop the slot only if that consumer is gone for good.",
+            evidence={
+                "type": slot.type,
+                "retainedBytes": slot.retained_bytes,
+                "inactiveSeconds": _rounded(slot.inactive_seconds),
+            },
+            sql=f"SELECT pg_drop_replication_slot('{slot.name}');",  # The name has only a-z, 0-9 and _.
+        )
+
+
+def invalid_indexes(database: str, indexes: Iterable[facts.InvalidIndex]) -> Iterator[Finding]:
+    for index in indexes:
+        sql: str | None
+        if index.partitioned:
+            fix, sql = "Create the index on each partition that lacks it, then ALTER INDEX ... ATTACH PARTITION.", None
+        elif index.name.rstrip('"0123456789').endswith(("_ccnew", "_ccold")):
+            fix, sql = "An interrupted REINDEX left this copy. Drop it.", f"DROP INDEX CONCURRENTLY {index.name};"
+        else:
+            fix = "A concurrent build failed. Remove the cause, such as duplicate keys, and rebuild or drop the index."
+            sql = f"REINDEX INDEX CONCURRENTLY {index.name};"
+        yield Finding(
+            id="invalid-index",
+            severity="warning",
+            subject=index.name,
+            title=f"The index {index.name} is invalid, so queries cannot use it",
+            fix=fix,
+            evidence={"table": index.table},
+            sql=sql,
+            database=database,
+        )
+
+
+def dead_rows(database: str, tables: Iterable[facts.DeadRows]) -> Iterator[Finding]:
+    for each in tables:
+        share = each.dead_rows / max(1, each.dead_rows + each.live_rows)
+        if each.dead_rows >= DEAD_ROWS and share >= DEAD_SHARE:
+            yield Finding(
+                id="dead-rows",
+                severity="warning",
+                subject=each.table,
+                title=f"{share:.0%} of the rows in {each.table} are dead",
+                fix="Vacuum the table. If the dead rows remain, an old transaction or a replication slot holds them. "
+                "If they return, lower the table's autovacuum_vacuum_scale_factor.",
+                evidence={
+                    "deadRows": each.dead_rows,
+                    "liveRows": each.live_rows,
+                    "sinceVacuumSeconds": _rounded(each.seconds_since_vacuum),
+                },
+                sql=f"VACUUM (ANALYZE) {each.table};",
+                database=database,
+            )
+
+
+def bloat(database: str, relations: Iterable[facts.RelationSize]) -> Iterator[Finding]:
+    for each in relations:
+        wasted = each.size_bytes - each.needed_bytes
+        if wasted < max(BLOAT_BYTES, each.size_bytes * (INDEX_BLOAT_SHARE if each.is_index else TABLE_BLOAT_SHARE)):
+            continue
+        yield Finding(
+            id="bloat",
+            severity="warning",
+            subject=each.name,
+            title=f"About {wasted / each.size_bytes:.0%} of {each.name} is unused space",
+            fix="Rebuild the index. Reads and writes continue meanwhile."
+            if each.is_index
+            else "New rows will reuse the space. To release it now, use pg_repack, or VACUUM FULL in a maintenance "
+            "window: it blocks reads and writes, and needs space for a copy.",
+            evidence={"sizeBytes": each.size_bytes, "estimatedUnusedBytes": wasted},
+            sql=f"REINDEX INDEX CONCURRENTLY {each.name};" if each.is_index else f"VACUUM (FULL, ANALYZE) {each.name};",
+            database=database,
+        )
+
+
+def sequence_exhaustion(database: str, sequences: Iterable[facts.SequenceUse]) -> Iterator[Finding]:
+    for each in sequences:
+        # A descending sequence is mirrored, so that all values grow.
+        sign = 1 if each.increment > 0 else -1
+        low, high = sorted((sign * each.minimum, sign * each.maximum))
+        column_high = 2 ** (8 * (each.column_bytes or 8) - 1) - (sign > 0)
+        if each.cycles and high <= column_high:
+            continue
+        limit, origin, last = min(high, column_high), max(low, min(sign * each.start, 0)), sign * each.last_value
+        share = min(1.0, (last - origin) / (limit - origin)) if limit > origin else 1.0
+        if share < SEQUENCE_SHARE:
+            continue
+        column_is_full = column_high <= high and each.column_bytes in (2, 4)
+        steps = [f"ALTER TABLE {each.table} ALTER COLUMN {each.column} TYPE bigint;"] if column_is_full else []
+        if high < 2**63 - 1:
+            steps.append(f"ALTER SEQUENCE {each.name} AS bigint NO {'MAXVALUE' if sign > 0 else 'MINVALUE'};")
+        column = f"{each.table}.{each.column}" if each.table else None
+        yield Finding(
+            id="sequence-exhaustion",
+            severity=_severity(critical=share >= CRITICAL_SEQUENCE_SHARE),
+            subject=each.name,
+            title=f"The sequence {each.name} has used {share:.0%} of "
+            + (f"the values that fit into {column}" if column_is_full else "its values"),
+            fix="Change the column, and the columns that refer to it, to bigint before inserts fail. This rewrites the "
+            "table and blocks it meanwhile."
+            if column_is_full
+            else "Extend the sequence's range, or restart it in an unused range, before inserts fail.",
+            evidence={
+                "lastValue": each.last_value,
+                "limit": sign * limit,
+                "remainingValues": max(0, (limit - last) // abs(each.increment)),
+                "column": column,
+            },
+            sql=" ".join(steps) or None,
+            database=database,
+        )

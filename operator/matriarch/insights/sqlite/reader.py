@@ -1,0 +1,113 @@
+"""Read an application's SQLite file without changing it and without ever blocking its writer.
+
+In WAL mode a reader blocks nothing. With a rollback journal, a reader's lock would hold up every commit, so the file is
+read without a lock. A concurrent commit can then look like damage. Bad news therefore counts only if the file did not
+change during the read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeVar
+
+import apsw
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.database_url import require_file
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+
+T = TypeVar("T")
+
+_ATTEMPTS = 4
+_BUSY_TIMEOUT_MS = 2000
+_STEPS_BETWEEN_POLLS = 10_000
+
+
+def quote(identifier: str) -> str:
+    return '"' + identifier.replace('"', '""') + '"'
+
+
+def companion(path: Path, suffix: str) -> Path:
+    """Return the path of the -wal, -shm or -journal file, which lies beside the target of a symbolic link."""
+    return Path(f"{path.resolve()}{suffix}")
+
+
+def file_size(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except OSError:
+        return 0
+
+
+@dataclass(frozen=True, slots=True)
+class Reader:
+    path: Path
+    time_limit: float  # seconds for one `read`
+    stop: StopFlag = field(default_factory=StopFlag)
+
+    def read(self, work: Callable[[apsw.Connection], T], *, is_bad: Callable[[T], bool] = lambda _: False) -> T:
+        """Return the result of `work`, which may run several times. Raises MatriarchError."""
+        deadline = time.monotonic() + self.time_limit
+        for attempt in range(_ATTEMPTS):
+            self.stop.sleep(0.05 * attempt)
+            try:
+                require_file(self.path)
+                uses_wal, version = companion(self.path, "-wal").exists(), self._version()
+                result: T | Exception
+                try:
+                    result = self._read_once(work, deadline, locking=uses_wal)
+                except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, apsw.IOError, UnicodeError) as error:
+                    result = error
+                consistent = uses_wal or (version is not None and version == self._version())
+            except (apsw.Error, OSError) as error:
+                raise self._explain(error) from None
+            if isinstance(result, Exception):
+                if consistent:
+                    raise self._explain(result) from None
+            elif consistent or not is_bad(result):
+                return result
+        raise Unavailable(
+            f"{self.path} is being written, or a crash left a transaction unfinished. Try again while the application "
+            "is running but idle, or switch the database to WAL mode with PRAGMA journal_mode = WAL.",
+            reason=Reason.SOURCE_CHANGED,
+        )
+
+    def _read_once(self, work: Callable[[apsw.Connection], T], deadline: float, *, locking: bool) -> T:
+        # `immutable` also keeps SQLite from creating -wal and -shm files that the application could not write.
+        uri = self.path.absolute().as_uri() + ("" if locking else "?immutable=1")
+        flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+        with contextlib.closing(apsw.Connection(uri, flags=flags)) as connection:
+            connection.set_busy_timeout(_BUSY_TIMEOUT_MS)
+            connection.set_progress_handler(
+                lambda: self.stop.is_set() or time.monotonic() > deadline, _STEPS_BETWEEN_POLLS
+            )
+            connection.drop_modules(["dbstat"])  # Virtual tables may need the application's tokenizer.
+            connection.execute("PRAGMA trusted_schema = OFF; BEGIN")
+            return work(connection)
+
+    def _version(self) -> tuple[int, int, int] | None:
+        """Return a value that changes with every write, or None while the file may be half written."""
+        # The database itself is not opened here: closing it would release the locks of this process's connections.
+        with contextlib.suppress(FileNotFoundError), companion(self.path, "-journal").open("rb") as journal:
+            if any(journal.read(8)):  # SQLite completes this header before it changes the database.
+                return None
+        status = self.path.stat()
+        return status.st_ino, status.st_size, status.st_mtime_ns
+
+    def _explain(self, error: Exception) -> MatriarchError:
+        if isinstance(error, apsw.InterruptError):
+            return Unavailable(f"Reading {self.path} took over {self.time_limit:g} s.", reason=Reason.TIMED_OUT)
+        if isinstance(error, apsw.NotADBError):
+            message = f"{self.path} is not a SQLite database, or it is encrypted or its header is damaged."
+            return Corrupt(message, reason=Reason.DATABASE_CORRUPT)
+        if isinstance(error, apsw.CorruptError):
+            return Corrupt(f"{self.path} is damaged ({error}). Restore a backup.", reason=Reason.DATABASE_CORRUPT)
+        if isinstance(error, apsw.CantOpenError | apsw.ReadOnlyError | PermissionError):
+            message = f"Cannot read {self.path}: {error}. Check the permissions of the file and its directory."
+            return Refused(message, reason=Reason.PERMISSION_DENIED)
+        return Unavailable(f"Cannot read {self.path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE)

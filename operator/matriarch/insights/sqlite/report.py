@@ -1,0 +1,70 @@
+"""Build the report about a SQLite database."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+
+from matriarch.common.errors import Unavailable
+from matriarch.common.insights import Finding, Report
+from matriarch.insights.sqlite import collectors, rules
+from matriarch.insights.sqlite.advisor import Advice, advise
+from matriarch.insights.sqlite.reader import Reader, companion, file_size
+
+MAX_FINDINGS = 200
+_FOREIGN_KEY_SHARE = 0.25  # of the time limit, because a report is requested often
+
+
+def build_report(reader: Reader, queries: Sequence[str]) -> Report:
+    """Raises MatriarchError if the database cannot be read."""
+    notes: list[str] = []
+    name = reader.path.name
+    pages = reader.read(collectors.read_pages)
+    unindexed = reader.read(collectors.read_unindexed_foreign_keys)
+    advice = _advise(reader, queries, notes)
+    tables = {key.table for key in unindexed}
+    for each in advice:
+        tables.update(each.scanned_tables, (index.table for index in each.indexes))
+    rows = reader.read(lambda db: {t: collectors.count_rows(db, t, collectors.MAX_COUNTED_ROWS) for t in tables})
+
+    planned = list(rules.plan_findings(advice, rows))
+    advised = {finding.subject for finding in planned}
+    findings = [
+        *_check_foreign_keys(reader, notes),
+        *rules.large_wal(name, file_size(companion(reader.path, "-wal"))),
+        *rules.free_pages(name, pages),
+        *planned,
+        *(finding for finding in rules.unindexed_foreign_keys(unindexed, rows) if finding.subject not in advised),
+    ]
+    findings.sort(key=lambda finding: finding.severity == "info")
+    if len(findings) > MAX_FINDINGS:
+        notes.append(f"Only {MAX_FINDINGS} of {len(findings)} findings are shown.")
+    return Report(time.time(), "sqlite", 0.0, tuple(findings[:MAX_FINDINGS]), notes=tuple(notes))
+
+
+def _advise(reader: Reader, queries: Sequence[str], notes: list[str]) -> list[Advice]:
+    if not queries:
+        notes.append(
+            "SQLite records no statements. For index advice, use `matriarch insights --url URL --queries FILE`."
+        )
+        return []
+    schema = reader.read(collectors.read_schema)
+    deadline = time.monotonic() + reader.time_limit
+    advice = advise(schema, queries, lambda: reader.stop.is_set() or time.monotonic() > deadline)
+    notes.append(f"Planned {sum(bool(each.plan) for each in advice)} of {len(queries)} statements.")
+    if len(advice) < len(queries):
+        notes.append(f"The time limit was reached after statement {len(advice)}.")
+    return advice
+
+
+def _check_foreign_keys(reader: Reader, notes: list[str]) -> list[Finding]:
+    hurried = replace(reader, time_limit=reader.time_limit * _FOREIGN_KEY_SHARE)
+    try:
+        violations, unchecked = hurried.read(collectors.read_violations, is_bad=lambda result: bool(result[0]))
+    except Unavailable as error:
+        notes.append(f"Not checked: foreign keys. {error}")
+        return []
+    if unchecked:
+        notes.append(f"Not checked: the foreign keys of {', '.join(unchecked[:20])}, which have no usable parent key.")
+    return list(rules.foreign_key_violations(violations))

@@ -1,0 +1,81 @@
+"""The `Source` of a SQLite file. It is open only during a call, so that a restore can replace it in between."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from matriarch.common.database_url import require_file
+from matriarch.common.errors import Unavailable
+from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
+from matriarch.common.reasons import Reason
+from matriarch.insights.history import HistoryStore
+from matriarch.insights.sqlite.reader import Reader, companion, file_size
+
+T = TypeVar("T")
+
+TIME_LIMIT = 20.0  # seconds
+
+
+class SqliteSource:
+    """A database file and its history. Without `history_path`, the history is kept in memory.
+
+    SQLite records no statements, so index advice needs the application's statements as `queries`, one per item.
+    `time_limit` applies to each check that reads the whole file.
+    """
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        history_path: str | os.PathLike[str] | None = None,
+        instance: str | None = None,
+        queries: Sequence[str] = (),
+        *,
+        time_limit: float = TIME_LIMIT,
+    ) -> None:
+        self.store = HistoryStore(history_path)
+        self._path = Path(path)
+        self._instance = instance or self._path.name
+        self._queries = tuple(queries)
+        self._time_limit = time_limit
+
+    async def sample(self) -> None:
+        await self._in_thread(lambda _: self.store.record_metrics(self._measure()))
+
+    async def history(self, seconds: float) -> History:
+        return await asyncio.to_thread(self.store.metrics, seconds, time.time())
+
+    async def report(self) -> Report:
+        from matriarch.insights.sqlite.report import build_report
+
+        return await self._in_thread(lambda reader: build_report(reader, self._queries))
+
+    async def inspect(self, topic: Topic) -> Inspection:
+        from matriarch.insights.sqlite.inspections import inspect
+
+        return await self._in_thread(lambda reader: inspect(reader, topic))
+
+    def _measure(self) -> MetricPoint:
+        require_file(self._path)
+        volume = shutil.disk_usage(self._path)
+        return MetricPoint(
+            time.time(),
+            self._instance,
+            database_bytes=file_size(self._path) + file_size(companion(self._path, "-wal")),
+            volume_used_bytes=volume.total - volume.free,
+            volume_bytes=volume.total,
+        )
+
+    async def _in_thread(self, work: Callable[[Reader], T]) -> T:
+        reader = Reader(self._path, self._time_limit)
+        try:
+            return await asyncio.to_thread(work, reader)
+        except OSError as error:
+            raise Unavailable(f"Cannot read {self._path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
+        finally:
+            reader.stop.set()  # This ends the thread's work after a cancellation.
