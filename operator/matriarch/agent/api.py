@@ -21,6 +21,7 @@ from matriarch.agent.primary import switchover_routing, upstream
 from matriarch.agent.primary.demotion import check_switchover_target
 from matriarch.agent.probes import PORT as PROBES
 from matriarch.agent.probes import Probes
+from matriarch.agent.standby.reconnect import reconnect
 from matriarch.agent.status import instance_status, is_counted, is_ready
 from matriarch.agent.tls import Tls, common_name
 from matriarch.agent.volume.summarizer_lag import SummarizerLag
@@ -74,6 +75,7 @@ class Api:
                 web.post("/v1/switchover", self._handle(self.switchover)),
                 web.post("/v1/takeover", self._handle(self.takeover)),
                 web.post("/v1/restart", self._handle(self.restart)),
+                web.post("/v1/reconnect", self._handle(self.reconnect)),
                 web.post("/v1/segment", self._handle(self.segment)),
             ]
         )
@@ -196,6 +198,10 @@ class Api:
             not instance.postgres.restart_pending
         ):  # otherwise a restart is in progress and the caller's next poll repeated the request
             self._restart()
+        return {}
+
+    async def reconnect(self, _: web.Request, __: dict[str, Any]) -> dict[str, Any]:
+        await reconnect(self._instance)
         return {}
 
     async def segment(self, _: web.Request, __: dict[str, Any]) -> dict[str, Any]:

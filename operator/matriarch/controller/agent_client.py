@@ -79,6 +79,10 @@ class AgentClient:
         """Ask an agent to restart PostgreSQL. Raises Refused if the agent declines."""
         await self._call("POST /v1/restart", credentials, instance, ip, body={"in_place": in_place}, limit=limit)
 
+    async def reconnect(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0) -> None:
+        """Ask a replica to reconnect to its upstream. Raises Refused if the agent declines."""
+        await self._call("POST /v1/reconnect", credentials, instance, ip, limit=limit)
+
     async def end_segment(
         self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
     ) -> dict[str, Any]:

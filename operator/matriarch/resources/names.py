@@ -33,6 +33,7 @@ over the same data.
 """
 RESTART = "matriarch.dev/restart"
 SWITCHOVER = "matriarch.dev/switchover"
+SYNC = "matriarch.dev/sync"
 TAKEOVER = "matriarch.dev/forced-takeover"
 FILLED_BY = "matriarch.dev/filled-by"
 """Annotation on a DatabaseCluster whose initial data comes from a Restore, as `<name>/<uid>` of that Restore. It takes

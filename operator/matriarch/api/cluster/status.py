@@ -242,6 +242,21 @@ class SwitchoverStatus(Model):
     message: Annotated[str, Field(max_length=1024)] | None = None
 
 
+class SyncStatus(Model):
+    """The replica synchronization that the annotation `matriarch.dev/sync` requested."""
+
+    request: Annotated[str, Field(max_length=256)] | None = None
+    """Value of the annotation."""
+    state: Annotated[str, Field(max_length=16)] | None = None
+    """running, done or failed."""
+    message: Annotated[str, Field(max_length=1024)] | None = None
+    deadline: Time | None = None
+    primary: str | None = None
+    target_lsn: Annotated[str, Field(max_length=17, pattern=r"^[0-9A-F]{1,8}/[0-9A-F]{1,8}$")] | None = None
+    """The LSN of `primary` that the replica must replay."""
+    reconnected: bool | None = None
+
+
 class RolloutStatus(Model):
     """Progress of the rolling update."""
 
@@ -325,6 +340,7 @@ class DatabaseClusterStatus(Status):
     """Single-use token from this cluster's demotion. It promotes another cluster without data loss."""
     last_failover_at: Time | None = None
     switchover: SwitchoverStatus | None = None
+    sync: SyncStatus | None = None
     handled: Handled | None = None
     rollout: RolloutStatus | None = None
     reported_at: Time | None = None

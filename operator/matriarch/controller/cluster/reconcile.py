@@ -10,6 +10,7 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.cluster.cleanup import sweep
 from matriarch.controller.cluster.execute import NotGrown, execute
 from matriarch.controller.cluster.gather import gather, resource_of
+from matriarch.controller.cluster.replica_sync import advance_sync, sooner_while_running
 from matriarch.controller.cluster.spec import Unreadable
 from matriarch.controller.cluster.status import refuse, report
 from matriarch.controller.cluster.view import ClusterView
@@ -50,6 +51,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         await refuse(resource, Verdict(Readiness.STALLED, "InvalidSpec", str(e)), env)
         return None
     health.wake(env, resource)
+    view.sync = await advance_sync(view, env)
     plan = decide(view.facts, view.now)
     try:
         if (without := await archive_key.ensure(view, env)) is not None:
@@ -75,7 +77,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         return MEANWHILE  # the volume may never grow, and other work is in progress
     if isinstance(refused, WebhookUnavailable):
         return MEANWHILE  # the webhook is usually just restarting
-    return plan.requeue if refused is None else REFUSED_AGAIN
+    return sooner_while_running(view, plan.requeue) if refused is None else REFUSED_AGAIN
 
 
 def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:

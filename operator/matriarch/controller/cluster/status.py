@@ -123,6 +123,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "postgresVersion": (holder or {}).get("postgres_version") or before.get("postgresVersion"),
         "lastFailoverAt": cluster_facts.timestamp(memory.failed_over),
         "switchover": _switchover(memory),
+        "sync": view.sync,
         "handled": _handled(memory),
         "rollout": _rollout(facts, memory),
         "pendingRestart": sorted({p for i in mine if i.agent is not None for p in i.agent.pending}) or None,

@@ -33,6 +33,7 @@ class ClusterView:
     answers: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     restore_name: str = ""  # name of the Restore that has suspended this cluster
     closed_by: str = ""  # uid of the Restore that blocks client connections
+    sync: Object | None = None  # the new `status.sync`
 
     @property
     def there(self) -> set[str]:
