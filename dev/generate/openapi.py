@@ -82,7 +82,7 @@ def _field(field: Field) -> Schema:
     return schema
 
 
-def _body(action: str | None, fields: Mapping[str, Field]) -> Schema:
+def _body(action: str, fields: Mapping[str, Field]) -> Schema:
     fixed = {"action": {"type": "string", "const": action}} if action else {}
     properties = {name: {**_field(field), "description": field.about} for name, field in fields.items()}
     return _object(fixed | properties, [*fixed, *(name for name, field in fields.items() if field.needed)])

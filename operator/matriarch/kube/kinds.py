@@ -66,6 +66,8 @@ KINDS: Mapping[str, Kind] = _table(
     Kind("CustomResourceDefinition", "apiextensions.k8s.io", "v1", "customresourcedefinitions", namespaced=False),
     Kind("TokenReview", "authentication.k8s.io", "v1", "tokenreviews", namespaced=False),
     Kind("SubjectAccessReview", "authorization.k8s.io", "v1", "subjectaccessreviews", namespaced=False),
+    Kind("SelfSubjectReview", "authentication.k8s.io", "v1", "selfsubjectreviews", namespaced=False),
+    Kind("SelfSubjectAccessReview", "authorization.k8s.io", "v1", "selfsubjectaccessreviews", namespaced=False),
     Kind("DatabaseCluster", GROUP, VERSION, "databaseclusters"),
     Kind("Backup", GROUP, VERSION, "backups"),
     Kind("BackupSchedule", GROUP, VERSION, "backupschedules"),

@@ -19,8 +19,9 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.logs import configure_logging
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
-from matriarch.web.api import MANAGER, REQUEST_TIMEOUT, Api
+from matriarch.web.api import REQUEST_TIMEOUT, application
 from matriarch.web.certificate import Tls, generated_certificate, mounted_certificate, reload_forever
+from matriarch.web.kubernetes.backend import MANAGER, Kubernetes
 
 PORT = 8443
 LINGER = 3.0  # seconds for the nodes to learn that this Pod is terminating
@@ -32,8 +33,8 @@ async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int)
     """Serve until `stop` is set. `name` is the Service's name, and `folder` holds a user-supplied certificate."""
     where = connection()
     kube, tls, ready = Kube(where, manager=MANAGER), Tls(), asyncio.Event()
-    api = Api(where)
-    runner = web.AppRunner(api.application(), access_log=None, shutdown_timeout=REQUEST_TIMEOUT)
+    app = application(Kubernetes(where).backend_for)
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=REQUEST_TIMEOUT)
     source = mounted_certificate(folder) if folder is not None else generated_certificate(kube, name)
     following = asyncio.create_task(reload_forever(tls, source, ready), name="certificate")
     stopping = asyncio.create_task(stop.wait(), name="stopping")

@@ -1,294 +1,106 @@
-"""The handlers of the REST API. Each calls the Kubernetes API server with the caller's own token."""
+"""The HTTP application: the routes of `routes.py` over a backend, with limits, timeouts and JSON errors."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import re
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from typing import Any
+from collections.abc import Callable
 
 from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
 
-from matriarch.common.errors import MatriarchError, Refused
-from matriarch.kube.client import Kube, Object
-from matriarch.kube.cluster_backups import backups_of
-from matriarch.kube.config import Connection
-from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
-from matriarch.repository import records
-from matriarch.resources import names
-from matriarch.web import requests, responses
-from matriarch.web.callers import bearer, token_namespace
+from matriarch.common.errors import MatriarchError
+from matriarch.web import handlers
+from matriarch.web.backend import Backend
+from matriarch.web.callers import bearer
+from matriarch.web.errors import error_response, problem
+from matriarch.web.limits import Limiter
+from matriarch.web.routes import BACKUPS, ROUTES, Route
 
-MANAGER = "matriarch-web"
-MAX_BODY = 64 << 10  # maximum size of a request body, in bytes
-CALL_TIMEOUT = 10.0  # timeout of one call to the API server, in seconds
-REQUEST_TIMEOUT = 25.0  # timeout of a whole request, in seconds
-SLOTS = 4
-"""The number of requests that may use the API server at once. Others wait, within their own timeout.
+MAX_BODY = 64 << 10  # bytes
+REQUEST_TIMEOUT = 25.0  # seconds
+LIVENESS = "/healthz"
 
-This bounds memory: a request that lists a thousand Backups takes 15 MiB.
-"""
-MAX_LIMIT = 500
-_STATUS = {"NotFound": 404, "BackupNotFound": 404, "TargetExists": 409, "KeyReused": 422}
-"""The HTTP status for each reason of a Refused error. The default is 400."""
+BackendFactory = Callable[[web.Request], Backend]
+"""Returns the backend that acts for the request's caller. Raises MatriarchError to reject the request."""
 
 log = logging.getLogger(__name__)
 
 
-class Unauthorized(MatriarchError):  # noqa: N818 - named after the outcome
-    """The request has no bearer token."""
+def application(backend_for: BackendFactory, *guards: Middleware) -> web.Application:
+    """Build the application. `guards` see every request first, and raise MatriarchError to reject it."""
+    app = web.Application(client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards])
+    app.router.add_get(LIVENESS, _alive)
+    limiter = Limiter()
+    for route in ROUTES:
+        add = app.router.add_get if route.method == "GET" else app.router.add_post
+        add(route.path, _handler(route, backend_for, limiter))
+    return app
 
 
-@dataclass(frozen=True, slots=True)
-class RequestScope:
-    namespace: str
-    cluster: str
+def _handler(route: Route, backend_for: BackendFactory, limiter: Limiter) -> Handler:
+    respond: handlers.Handler = getattr(handlers, route.handler)
 
+    async def handle(request: web.Request) -> web.Response:
+        with limiter.admit(bearer(request.headers.get("Authorization")) or request.remote or ""):
+            backend = backend_for(request)
+            if (request.content_length or 0) > MAX_BODY:  # do not wait for the upload
+                raise web.HTTPRequestEntityTooLarge(MAX_BODY, request.content_length or 0)
+            return await respond(backend, await handlers.read_call(route, request))
 
-@dataclass(frozen=True, slots=True)
-class Api:
-    """The request handlers. `where` locates the API server; its own credentials are never used."""
-
-    where: Connection
-    slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
-
-    def application(self) -> web.Application:
-        app = web.Application(client_max_size=MAX_BODY, middlewares=[request_middleware])
-        app.router.add_get("/healthz", _alive)
-        app.router.add_post(responses.BACKUPS, self.order)
-        app.router.add_get(responses.BACKUPS, self.look)
-        app.router.add_get(f"{responses.BACKUPS}/{{name}}", self.watch("Backup", responses.backup))
-        app.router.add_get(f"{responses.RESTORES}/{{name}}", self.watch("Restore", responses.restore))
-        app.router.add_get(responses.MIGRATIONS, self.migrations)
-        return app
-
-    async def order(self, request: web.Request) -> web.Response:
-        """Handle `POST`, which creates a Backup or a Restore."""
-        token = _token(request)
-        asked = requests.parse_request(await request.read(), request.query, request.headers.get("Idempotency-Key"))
-        async with self._as(token) as kube:
-            # Check for a repeated request first. The original may have created a second cluster in the namespace, which
-            # would make the default cluster ambiguous.
-            made = await find_earlier_request(kube, asked, self._namespace(token, asked.given))
-            if made is None:
-                made = await submit(kube, asked, await self._place(kube, token, asked.given))
-        answer = responses.backup(made) if made["kind"] == "Backup" else responses.restore(made)
-        return _json(answer, 202, {"Location": responses.address(made)})
-
-    async def look(self, request: web.Request) -> web.Response:
-        """Handle `GET` with `action=list` or `action=health`. The latter responds with 503 if backups are unhealthy."""
-        token = _token(request)
-        asked = requests.parse_query(request.query, (*requests.WHERE, "action", "limit"))
-        action, most = asked.get("action", "list"), _limit(asked.get("limit", "100"))
-        if action not in ("list", "health"):
-            raise Refused("action must be list or health.", reason="BadRequest")
-        async with self._as(token) as kube:
-            place = await self._place(kube, token, asked)
-            schedules = await _schedules(kube, place)
-            if action == "health":
-                cluster = await _cluster(kube, place)
-                found = responses.health(cluster, schedules, datetime.now(UTC))
-                return _json(found, 200 if found["healthy"] else 503)
-            backups = await backups_of(kube, place.namespace, place.cluster)
-            restores = await kube.list("Restore", place.namespace)
-        return _json(responses.backups(backups, restores, schedules, most))
-
-    async def migrations(self, request: web.Request) -> web.Response:
-        """Handle `GET` of the migration status. It responds with 200 whether or not migrations are pending."""
-        token = _token(request)
-        asked = requests.parse_query(request.query, tuple(requests.WHERE))
-        async with self._as(token) as kube:
-            place = await self._place(kube, token, asked)
-            cluster = await _cluster(kube, place)
-            found = [m for m in await kube.list("Migration", place.namespace) if m["spec"]["cluster"] == place.cluster]
-        return _json(responses.migrations(cluster, found))
-
-    def watch(
-        self, kind: str, render: Callable[[Object], dict[str, Any]]
-    ) -> Callable[[web.Request], Awaitable[web.Response]]:
-        """Return the handler for a `GET` of one Backup or Restore by name."""
-
-        async def handler(request: web.Request) -> web.Response:
-            token = _token(request)
-            asked = requests.parse_query(request.query, ("namespace",))
-            name, namespace = request.match_info["name"], self._namespace(token, asked)
-            if not names.NAME.fullmatch(name):
-                raise Refused(f"{name[:80]} is not a valid {kind} name.", reason="NotFound")
-            async with self._as(token) as kube:
-                found = await kube.get(kind, namespace, name)
-            if found is None:
-                raise Refused(f"There is no {kind} {name} in namespace {namespace}.", reason="NotFound")
-            return _json(render(found))
-
-        return handler
-
-    @asynccontextmanager
-    async def _as(self, token: str) -> AsyncIterator[Kube]:
-        """Yield an API client that authenticates as the caller. Its connections serve only this request."""
-        async with self.slots:
-            kube = Kube(self.where.bearing(token), timeout=CALL_TIMEOUT, manager=MANAGER)
-            try:
-                yield kube
-            finally:
-                await kube.close()
-
-    def _namespace(self, token: str, asked: Mapping[str, Any]) -> str:
-        found = asked.get("namespace") or token_namespace(token) or self.where.namespace
-        if not names.NAME.fullmatch(found):  # the token's claims are unverified
-            raise Refused("The token's namespace is invalid: set the namespace parameter.", reason="BadRequest")
-        return str(found)
-
-    async def _place(self, kube: Kube, token: str, asked: Mapping[str, Any]) -> RequestScope:
-        """Return the namespace and cluster of a request. The default cluster is the only one in the namespace."""
-        namespace = self._namespace(token, asked)
-        if (cluster := asked.get("cluster")) is not None:
-            return RequestScope(namespace, cluster)
-        found = sorted(c["metadata"]["name"] for c in await kube.list("DatabaseCluster", namespace))
-        return RequestScope(namespace, only_cluster(found, namespace))
-
-
-def only_cluster(clusters: list[str], namespace: str) -> str:
-    """Return the only cluster in the namespace. Raises Refused if there is none, or more than one."""
-    if not clusters:
-        raise Refused(f"There is no DatabaseCluster in namespace {namespace}.", reason="NotFound")
-    if len(clusters) > 1:
-        more = f" and {len(clusters) - 20} more" if len(clusters) > 20 else ""
-        raise Refused(
-            f"Namespace {namespace} has {len(clusters)} clusters ({', '.join(clusters[:20])}{more}): set the "
-            "cluster parameter.",
-            reason="ClusterAmbiguous",
-        )
-    return clusters[0]
-
-
-async def find_earlier_request(kube: Kube, asked: requests.ResourceRequest, namespace: str) -> Object | None:
-    """Return the resource that an earlier request with the same Idempotency-Key created, if there is one."""
-    if asked.kept_name is None:
-        return None
-    found = await kube.get(asked.kind, namespace, asked.kept_name)
-    return requests.check_same_request(found, asked) if found is not None else None
-
-
-async def submit(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
-    """Create the Backup or Restore."""
-    name = asked.kept_name or asked.new_name(place.cluster, datetime.now(UTC))
-    if asked.action == "create":
-        await _cluster(kube, place)
-        spec = requests.backup_for(asked, place.cluster)
-    else:
-        spec = await _restore(kube, asked, place)
-    try:
-        return await kube.create(requests.resource(asked, place.namespace, name, spec), strict=True)
-    except Conflict as error:
-        found = await find_earlier_request(kube, asked, place.namespace) if error.exists else None
-        if found is None:
-            raise
-        return found  # an identical concurrent request created it
-
-
-async def _restore(kube: Kube, asked: requests.ResourceRequest, place: RequestScope) -> Object:
-    target = asked.given.get("target")
-    if target is None:
-        await _cluster(kube, place)
-    elif await kube.get("DatabaseCluster", place.namespace, target) is not None:
-        raise Refused(
-            f"DatabaseCluster {target} already exists: choose another name, or omit target to replace the "
-            f"data of {place.cluster}.",
-            reason="TargetExists",
-        )
-    backup = records.find_backup(asked.given["backupId"], await backups_of(kube, place.namespace, place.cluster))
-    return requests.restore_for(asked, place.cluster, backup["metadata"]["name"])
-
-
-async def _cluster(kube: Kube, place: RequestScope) -> Object:
-    found = await kube.get("DatabaseCluster", place.namespace, place.cluster)
-    if found is None:
-        raise Refused(f"There is no DatabaseCluster {place.cluster} in namespace {place.namespace}.", reason="NotFound")
-    return found
-
-
-async def _schedules(kube: Kube, place: RequestScope) -> list[Object]:
-    return [s for s in await kube.list("BackupSchedule", place.namespace) if s["spec"]["cluster"] == place.cluster]
+    return handle
 
 
 @web.middleware
-async def request_middleware(
-    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
-) -> web.StreamResponse:
-    """Give every request a timeout, a JSON error response, and a log line that omits its headers and query."""
-    began = time.monotonic()
+async def _log(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Log each request, without its headers and query."""
+    started = time.monotonic()
+    response = await handler(request)
+    if request.path != LIVENESS:
+        log.info(
+            "%s %s: %s, %.0f ms", request.method, request.path, response.status, (time.monotonic() - started) * 1e3
+        )
+    return response
+
+
+@web.middleware
+async def _json_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Give every request a timeout, and every failure a JSON response."""
     try:
         async with asyncio.timeout(REQUEST_TIMEOUT):
-            answer = await handler(request)
-    except web.HTTPException as error:  # raised by aiohttp: unknown path, wrong method, or oversized body
-        allowed = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
-        answer = _problem(error.status, error.reason.replace(" ", ""), f"{error.reason}.", allowed)
+            return await handler(request)
+    except web.HTTPException as error:
+        return _http_error(error)
+    except web.RequestPayloadError:
+        return problem(400, "BadRequest", "The body is incomplete, or does not match its Content-Encoding.")
     except TimeoutError:
-        answer = _problem(504, "Timeout", f"The request timed out after {REQUEST_TIMEOUT:.0f} s.{_unknown(request)}")
+        return problem(504, "Timeout", f"The request timed out after {REQUEST_TIMEOUT:.0f} s.{_retry_advice(request)}")
     except MatriarchError as error:
-        answer = error_response(error, _unknown(request))
+        return error_response(error, _retry_advice(request))
     except Exception:  # a bug: send a response, but keep the exception's text from the caller
         log.exception("%s %s failed", request.method, request.path)
-        answer = _problem(500, "InternalError", f"Internal error: see the server's log for details.{_unknown(request)}")
-    if request.path != "/healthz":
-        taken = (time.monotonic() - began) * 1000
-        log.info("%s %s: %s, %.0f ms", request.method, request.path, answer.status, taken)
-    return answer
+        message = f"Internal error: see the server's log for details.{_retry_advice(request)}"
+        return problem(500, "InternalError", message)
 
 
-def error_response(error: MatriarchError, unknown: str = "") -> web.Response:
-    """Convert an error into a response, passing on the API server's own message if it rejected the call.
-
-    `unknown` is appended to the message if the outcome of the call is unknown.
-    """
-    match error:
-        case Unauthorized():
-            return _problem(401, "Unauthorized", str(error), {"WWW-Authenticate": "Bearer"})
-        case ApiError(status=401):
-            message = "The token is invalid or has expired: get a new one."
-            return _problem(401, "Unauthorized", message, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
-        case WebhookUnavailable():
-            return _problem(502, "Unavailable", error.said)
-        case ApiError():
-            return _problem(error.status, error.reason or "Refused", error.said)
-        case Refused():
-            return _problem(_STATUS.get(error.reason, 400), error.reason, str(error))
-        case _:
-            return _problem(502, "Unavailable", f"The Kubernetes API server is unavailable: {error}.{unknown}")
+def _http_error(error: web.HTTPException) -> web.Response:
+    """Convert aiohttp's own errors: an unknown path, a wrong method or an oversized body."""
+    allowed = {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
+    messages = {
+        404: f"There is no such path. The paths are: {', '.join(f'{r.method} {r.path}' for r in ROUTES)}.",
+        405: f"This path accepts only {allowed.get('Allow')}.",
+        413: f"The body exceeds {MAX_BODY >> 10} KiB.",
+    }
+    return problem(error.status, error.reason.replace(" ", ""), messages.get(error.status, f"{error.reason}."), allowed)
 
 
-def _unknown(request: web.Request) -> str:
+def _retry_advice(request: web.Request) -> str:
     if request.method != "POST":
         return ""
-    return " The request may have taken effect: check the list, or retry with the same Idempotency-Key."
-
-
-def _problem(status: int, reason: str, message: str, headers: Mapping[str, str] | None = None) -> web.Response:
-    return _json({"reason": reason, "message": message}, status, headers)
-
-
-def _json(body: Mapping[str, Any], status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
-    return web.json_response(body, status=status, headers={"Cache-Control": "no-store", **(headers or {})})
-
-
-def _token(request: web.Request) -> str:
-    found = bearer(request.headers.get("Authorization"))
-    if found is None:
-        raise Unauthorized(
-            "Send a Kubernetes token in the header Authorization: Bearer. Get one with `kubectl create token`."
-        )
-    return found
-
-
-def _limit(text: str) -> int:
-    if not re.fullmatch("[0-9]{1,9}", text) or not 1 <= int(text) <= MAX_LIMIT:
-        raise Refused(f"limit must be a number from 1 to {MAX_LIMIT}.", reason="BadRequest")
-    return int(text)
+    if request.path == BACKUPS:
+        return " The request may have taken effect: check the list, or retry with the same Idempotency-Key."
+    return " The request may have taken effect: check the replication status before you retry."
 
 
 async def _alive(_: web.Request) -> web.Response:

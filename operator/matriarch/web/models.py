@@ -227,7 +227,7 @@ class Switchover(TypedDict):
 class Replication(TypedDict):
     cluster: str
     namespace: str
-    mode: Annotated[str, "`alone` without replicas, `quorum` if commits wait for replicas, or `async`."]
+    mode: Annotated[str, "`quorum` if commits wait for replicas, `async`, `alone`, or `follow` in a replica cluster."]
     primary: str | None
     nodes: list[Node]
     lastFailoverAt: Time | None

@@ -113,34 +113,51 @@ class ResourceRequest:
 
 
 def parse_request(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
-    """Parse and validate a `POST` request. Raises Refused with the first error."""
-    try:
-        found = json.loads(body)
-    except (ValueError, RecursionError):
-        raise Refused("The body is not valid JSON.", reason="BadRequest") from None
-    if not isinstance(found, dict):
-        raise Refused('The body must be a JSON object such as {"action": "create"}.', reason="BadRequest")
+    """Parse and validate a request for a backup or a restore. Raises Refused with the first error."""
+    found = _parse_object(body, query, '{"action": "create"}')
     if key is not None and not _KEY.fullmatch(key):
         raise Refused("Idempotency-Key must have 1 to 255 visible ASCII characters.", reason="BadRequest")
     action = found.pop("action", None)
     if not isinstance(action, str) or action not in ACTIONS:
         raise Refused('"action" must be "create" or "restore".', reason="BadRequest")
-    for name, value in parse_query(query, tuple(WHERE)).items():
-        if found.setdefault(name, value) != value:
-            raise Refused(f"{name} is {value} in the URL but has a different value in the body.", reason="BadRequest")
     _check(found, ACTIONS[action], action)
     digest = hashlib.sha256(json.dumps([action, found], sort_keys=True).encode()).hexdigest()
     return ResourceRequest(action, found, key, digest)
 
 
-def parse_query(query: Mapping[str, str], known: tuple[str, ...]) -> dict[str, str]:
-    """Validate and return a URL's query parameters. Raises Refused for an unknown parameter."""
+def parse_node_request(body: bytes, query: Mapping[str, str], action: str) -> dict[str, str]:
+    """Parse and validate a request to promote or synchronize a replica. Raises Refused."""
+    found = _parse_object(body, query, '{"nodeId": "slave-1"}')
+    _check(found, NODE, action)
+    return found
+
+
+def _parse_object(body: bytes, query: Mapping[str, str], example: str) -> dict[str, Any]:
+    """Return the body's fields, together with the cluster and namespace from the URL."""
+    try:
+        found = json.loads(body)
+    except (ValueError, RecursionError):
+        raise Refused("The body is not valid JSON.", reason="BadRequest") from None
+    if not isinstance(found, dict):
+        raise Refused(f"The body must be a JSON object such as {example}.", reason="BadRequest")
+    for name, value in parse_query(query, WHERE).items():
+        if found.setdefault(name, value) != value:
+            raise Refused(f"{name} is {value} in the URL but has a different value in the body.", reason="BadRequest")
+    return found
+
+
+def parse_query(query: Mapping[str, str], known: Mapping[str, Field]) -> dict[str, Any]:
+    """Validate a URL's parameters, and return them with numbers converted and defaults added. Raises Refused."""
     if unknown := sorted(set(query) - set(known)):
-        raise Refused(
-            f"Unknown parameter {unknown[0]}: the valid parameters are {_listed(known)}.", reason="BadRequest"
-        )
-    given = dict(query)
-    _check({name: value for name, value in given.items() if name in WHERE}, WHERE, "a URL")
+        valid = f"the valid parameters are {_listed(known)}" if known else "this path has none"
+        raise Refused(f"Unknown parameter {unknown[0]}: {valid}.", reason="BadRequest")
+    given: dict[str, Any] = {name: one.default for name, one in known.items() if one.default is not None}
+    for name, text in dict(query).items():
+        maximum = known[name].maximum
+        if maximum is not None and not (re.fullmatch("[0-9]{1,9}", text) and 1 <= int(text) <= maximum):
+            raise Refused(f"{name} must be a number from 1 to {maximum}.", reason="BadRequest")
+        given[name] = text if maximum is None else int(text)
+    _check(given, known, "a URL")
     return given
 
 
@@ -161,7 +178,7 @@ def _check(given: Mapping[str, Any], known: Mapping[str, Field], of: str) -> Non
             raise Refused(f"{name} is not a valid Kubernetes name: use a-z, 0-9 and -.", reason="BadRequest")
 
 
-def _listed(words: Mapping[str, Any] | tuple[str, ...]) -> str:
+def _listed(words: Mapping[str, Any]) -> str:
     return ", ".join(words)
 
 

@@ -1,18 +1,17 @@
-"""Convert resources into the API's JSON responses, which clients can use without knowing Kubernetes."""
+"""Convert Backups, Restores and Migrations into responses, which clients can use without knowing Kubernetes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote
 
 from matriarch.kube.client import Object
 from matriarch.repository import records
+from matriarch.web import models
+from matriarch.web.routes import BACKUPS, RESTORES
 
-BACKUPS = "/api/database/backup"
-RESTORES = "/api/database/restore"
-MIGRATIONS = "/api/database/migrations/status"
 CONDITIONS = (
     "BackupHealthy",
     "ArchivingWal",
@@ -34,6 +33,10 @@ The operator advances `nextRun` whenever it starts a run.
 """
 
 
+def timestamp(time: datetime) -> models.Time:
+    return models.Time(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}")
+
+
 def address(obj: Object) -> str:
     """Return the URL path at which a client can poll a Backup or a Restore."""
     metadata = obj["metadata"]
@@ -42,8 +45,8 @@ def address(obj: Object) -> str:
 
 
 def backup(
-    obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, str] | None = None
-) -> dict[str, Any]:
+    obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, models.Time] | None = None
+) -> models.Backup:
     """Return the response for one Backup. `expiring` maps file names to the time when retention deletes them."""
     status, metadata = records.status(obj), obj["metadata"]
     file = status.get("backupName")
@@ -71,9 +74,12 @@ def backup(
     }
 
 
-def restore(obj: Object) -> dict[str, Any]:
+def restore(obj: Object) -> models.Restore:
     status, metadata, spec = records.status(obj), obj["metadata"], obj["spec"]
-    steps = [{key: step.get(key) for key in ("name", "state", "message")} for step in status.get("steps") or ()]
+    steps: list[models.Step] = [
+        {"name": step["name"], "state": step["state"], "message": step.get("message")}
+        for step in status.get("steps") or ()
+    ]
     return {
         "backupId": status.get("backupName"),
         "backup": (spec["source"].get("backup") or {}).get("name"),
@@ -95,7 +101,7 @@ def restore(obj: Object) -> dict[str, Any]:
 
 def backups(
     found: Iterable[Object], restores: Iterable[Object], schedules: Iterable[Object], most: int
-) -> dict[str, Any]:
+) -> models.Backups:
     """Return the list response with at most `most` backups, newest first. `total` counts all of them."""
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
@@ -111,7 +117,7 @@ def backups(
     }
 
 
-def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[str, Any]:
+def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> models.Health:
     """Return the health response. `healthy` needs positive evidence, so it is false while the state is unknown."""
     status = records.status(cluster)
     last, archive = status.get("backup") or {}, status.get("walArchive")
@@ -128,22 +134,33 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> dict[
         wrong.append("The cluster's backup health is not known yet.")
     if upcoming is not None and datetime.fromisoformat(upcoming[0]) + LATE < now:
         wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not started: check that the operator is running.")
+    success = _occurrence(last.get("lastSuccessAt"), now)
     return {
         "healthy": not wrong,
         "message": " ".join(wrong) or backups.get("message") or "",
         "cluster": cluster["metadata"]["name"],
         "namespace": cluster["metadata"]["namespace"],
-        "lastSuccess": _moment(last.get("lastSuccessAt"), now, backupId=last.get("lastBackupName")),
-        "lastFailure": _moment(last.get("lastFailureAt"), now),
+        "lastSuccess": {**success, "backupId": last.get("lastBackupName")} if success is not None else None,
+        "lastFailure": _occurrence(last.get("lastFailureAt"), now),
         "nextRun": {"at": upcoming[0], "schedule": upcoming[1]} if upcoming is not None else None,
-        "walArchive": {key: archive.get(key) for key in ("lastStoredAt", "lastSegment", "pending", "message")}
-        if archive is not None
-        else None,
-        "conditions": [{key: c.get(key) for key in ("type", "status", "reason", "message")} for c in conditions],
+        "walArchive": _wal_archive(archive) if archive is not None else None,
+        "conditions": [
+            {"type": c["type"], "status": c["status"], "reason": c["reason"], "message": c.get("message")}
+            for c in conditions
+        ],
     }
 
 
-def migrations(cluster: Object, found: Iterable[Object]) -> dict[str, Any]:
+def _wal_archive(status: Mapping[str, Any]) -> models.WalArchive:
+    return {
+        "lastStoredAt": status.get("lastStoredAt"),
+        "lastSegment": status.get("lastSegment"),
+        "pending": status.get("pending"),
+        "message": status.get("message"),
+    }
+
+
+def migrations(cluster: Object, found: Iterable[Object]) -> models.Migrations:
     """Return the state of a cluster's Migrations. `upToDate` is false if there is none, because nothing is known."""
     entries = [_migration(obj) for obj in sorted(found, key=lambda obj: obj["metadata"]["name"])]
     return {
@@ -154,11 +171,10 @@ def migrations(cluster: Object, found: Iterable[Object]) -> dict[str, Any]:
     }
 
 
-def _migration(obj: Object) -> dict[str, Any]:
+def _migration(obj: Object) -> models.Migration:
     status, ready = records.status(obj), _condition(obj, "Ready")
     current = status.get("observedGeneration") == obj["metadata"]["generation"]
     history = status.get("history") or {}
-    lists = ("pending", "failed", "changed", "missing", "outOfOrder")
     return {
         "name": obj["metadata"]["name"],
         "upToDate": current and ready.get("status") == "True",
@@ -167,16 +183,22 @@ def _migration(obj: Object) -> dict[str, Any]:
         "message": ready.get("message") or "",
         "checked": (status.get("run") or {}).get("finishedAt"),
         "backup": status.get("backup"),
-        **{key: history.get(key) for key in ("appliedCount", "pendingCount", "latest")},
-        **{key: history.get(key) or [] for key in lists},
+        "appliedCount": history.get("appliedCount"),
+        "pendingCount": history.get("pendingCount"),
+        "latest": history.get("latest"),
+        "pending": history.get("pending") or [],
+        "failed": history.get("failed") or [],
+        "changed": history.get("changed") or [],
+        "missing": history.get("missing") or [],
+        "outOfOrder": history.get("outOfOrder") or [],
         "invalidIndexes": status.get("invalidIndexes") or [],
     }
 
 
-def _moment(at: str | None, now: datetime, **more: Any) -> dict[str, Any] | None:
+def _occurrence(at: models.Time | None, now: datetime) -> models.Occurrence | None:
     if at is None:
         return None
-    return {"at": at, "ageSeconds": max(0, int((now - datetime.fromisoformat(at)).total_seconds())), **more}
+    return {"at": at, "ageSeconds": max(0, int((now - datetime.fromisoformat(at)).total_seconds()))}
 
 
 def _condition(obj: Object, kind: str) -> Mapping[str, Any]:
@@ -188,9 +210,13 @@ def _message(obj: Object) -> str:
     return str(error.get("message") or _condition(obj, "Ready").get("message") or "")
 
 
-def _progress(status: Mapping[str, Any]) -> dict[str, Any] | None:
+def _progress(status: Mapping[str, Any]) -> models.Progress | None:
     """Return the progress of the running Job, if there is one."""
     found = status.get("progress") or {}
     if not found or status.get("finishedAt"):
         return None
-    return {key: found.get(key) for key in ("step", "percent", "estimatedCompletion")}
+    return {
+        "step": found.get("step"),
+        "percent": found.get("percent"),
+        "estimatedCompletion": found.get("estimatedCompletion"),
+    }

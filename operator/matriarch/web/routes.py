@@ -35,15 +35,15 @@ class Route:
     """The description and the models of each status, apart from the errors that all routes share."""
     query: Mapping[str, Field] = field(default_factory=lambda: WHERE)
     path_parameters: Mapping[str, Field] = field(default_factory=dict)
-    bodies: Mapping[str | None, Mapping[str, Field]] = field(default_factory=dict)
-    """The fields of the body for each value of its `action`. The key is None if the body has no action."""
+    bodies: Mapping[str, Mapping[str, Field]] = field(default_factory=dict)
+    """The fields of the body for each value of its `action`. The key is empty if the body has no action."""
 
 
 ROUTES = (
     Route(
         "POST", BACKUPS, "start_backup_or_restore", "Start a backup or a restore",
         {202: (_ACCEPTED, models.Backup, models.Restore)},
-        bodies={**ACTIONS},
+        bodies=ACTIONS,
     ),
     Route(
         "GET", BACKUPS, "get_backups", "List the backups, or report backup health",
@@ -92,12 +92,12 @@ ROUTES = (
     Route(
         "POST", f"{REPLICATION}/promote", "start_promote", "Switch over to a replica",
         {202: (_ACCEPTED, models.Operation)},
-        bodies={None: NODE},
+        bodies={"": NODE},
     ),
     Route(
         "POST", f"{REPLICATION}/sync", "start_sync", "Reconnect a replica and let it catch up, or else re-clone it",
         {202: (_ACCEPTED, models.Operation)},
-        bodies={None: NODE},
+        bodies={"": NODE},
     ),
     Route(
         "GET", f"{REPLICATION}/operations/{{id}}", "get_operation", "Get a switchover or a synchronization",

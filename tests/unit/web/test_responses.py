@@ -11,7 +11,8 @@ from dev.generate import openapi
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import from_answer
 from matriarch.web import models, responses
-from matriarch.web.api import Unauthorized, error_response, only_cluster
+from matriarch.web.errors import Unauthorized, error_response
+from matriarch.web.kubernetes.lookup import only_cluster
 
 NOW = datetime(2026, 3, 2, 2, 0, 0, tzinfo=UTC)
 TYPES: dict[str, Any] = {
@@ -159,7 +160,7 @@ def status_of(code: int, **more: Any) -> Any:
         pytest.param(status_of(409), 409, "Because", "its own words", id="409"),
         pytest.param(status_of(422), 422, "Because", "its own words", id="422"),
         pytest.param(status_of(401), 401, "Unauthorized", "token is invalid", id="401"),
-        pytest.param(status_of(503), 502, "Unavailable", "is unavailable", id="away is not unhealthy"),
+        pytest.param(status_of(503), 502, "Unavailable", "its own words", id="away is not unhealthy"),
         pytest.param(status_of(500, message="failed calling webhook"), 502, "Unavailable", "webhook", id="webhook"),
         pytest.param(Unavailable("no answer"), 502, "Unavailable", "no answer", id="no answer"),
         pytest.param(Unauthorized("Send one."), 401, "Unauthorized", "Send one", id="no token"),

@@ -2486,6 +2486,33 @@ spec:
                     message:
                       maxLength: 1024
                       type: string
+                sync:
+                  description: The replica synchronization that the annotation `matriarch.dev/sync` requested.
+                  type: object
+                  properties:
+                    request:
+                      description: Value of the annotation.
+                      maxLength: 256
+                      type: string
+                    state:
+                      description: running, done or failed.
+                      maxLength: 16
+                      type: string
+                    message:
+                      maxLength: 1024
+                      type: string
+                    deadline:
+                      format: date-time
+                      type: string
+                    primary:
+                      type: string
+                    targetLsn:
+                      description: The LSN of `primary` that the replica must replay.
+                      maxLength: 17
+                      pattern: ^[0-9A-F]{1,8}/[0-9A-F]{1,8}$
+                      type: string
+                    reconnected:
+                      type: boolean
                 handled:
                   description: Requests for a new primary that were executed or rejected. Each is handled once.
                   type: object

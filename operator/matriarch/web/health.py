@@ -1,0 +1,81 @@
+"""Derive a cluster's health from its conditions and instances. Pure, and shared by both backends."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal
+
+from matriarch.common.errors import Refused
+from matriarch.web import models
+from matriarch.web.responses import NEEDED
+
+CHECKS: Mapping[Literal["database", "replication", "backups", "storage"], tuple[str, ...]] = {
+    "database": ("Available", "Ready", "PoolerAvailable"),
+    "replication": ("ReplicasHealthy", "SyncDegraded", "FollowsSource"),
+    "backups": (*NEEDED, "Shipping"),
+    "storage": ("VolumePressure",),
+}
+"""The conditions behind each check. Other conditions are advice, and do not make a cluster degraded."""
+
+
+def problems(conditions: Sequence[models.Condition], types: Sequence[str]) -> list[str]:
+    """Return the distinct messages of the conditions of these types that need attention."""
+    messages = {c["type"]: c["message"] or c["reason"] for c in conditions if c["problem"]}
+    return list(dict.fromkeys(messages[kind] for kind in types if kind in messages))
+
+
+def assess(conditions: Sequence[models.Condition]) -> tuple[Literal["healthy", "degraded", "unavailable"], str]:
+    """Return the overall health and the most important message."""
+    by_type = {condition["type"]: condition for condition in conditions}
+    available = by_type.get("Available")
+    if available is None:
+        return "unavailable", next(iter(problems(conditions, ["Ready"])), "The operator has not reported a state yet.")
+    if available["problem"]:
+        return "unavailable", available["message"] or available["reason"]
+    if found := problems(conditions, [kind for types in CHECKS.values() for kind in types]):
+        return "degraded", found[0]
+    return "healthy", by_type.get("Ready", available)["message"] or ""
+
+
+def database_health(overview: models.Overview) -> models.DatabaseHealth:
+    summary = overview["summary"]
+    checks: list[models.Check] = []
+    for name, types in CHECKS.items():
+        known = [condition for condition in overview["conditions"] if condition["type"] in types]
+        if known:
+            found = problems(known, types)
+            checks.append({"name": name, "healthy": not found, "message": " ".join(found) or known[0]["message"] or ""})
+    return {
+        "healthy": summary["health"] != "unavailable",
+        "status": summary["health"],
+        "message": summary["message"],
+        "cluster": summary["name"],
+        "namespace": summary["namespace"],
+        "engine": summary["engine"],
+        "checks": checks,
+    }
+
+
+def require_replication(summary: models.ClusterSummary) -> None:
+    if summary["engine"] == "sqlite":
+        raise Refused(f"{summary['name']} has engine sqlite, which has no replicas.", reason="UnsupportedByEngine")
+
+
+def replication_health(overview: models.Overview) -> models.ReplicationHealth:
+    summary, replication = overview["summary"], overview["replication"]
+    replicas = [node for node in replication["nodes"] if node["name"] != replication["primary"]]
+    ready = sum(node["ready"] for node in replicas)
+    found = [summary["message"]] if summary["health"] == "unavailable" else []
+    found += problems(overview["conditions"], CHECKS["replication"])
+    found += [f"{node['name']} is not ready ({node['state']})." for node in replicas if not node["ready"]]
+    return {
+        "healthy": not found,
+        "message": " ".join(found) or (f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."),
+        "cluster": summary["name"],
+        "namespace": summary["namespace"],
+        "primary": replication["primary"],
+        "replicas": len(replicas),
+        "readyReplicas": ready,
+        "maxLagSeconds": summary["maxLagSeconds"],
+        "problems": found,
+    }

@@ -1,0 +1,1 @@
+"""The backend that reads and writes Kubernetes resources with the caller's own token."""

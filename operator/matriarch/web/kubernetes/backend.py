@@ -1,0 +1,219 @@
+"""The Kubernetes backend. It has no permissions of its own: every call to the API server carries the caller's token."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from aiohttp import web
+
+from matriarch import __version__
+from matriarch.common import pki
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.insights import History, Inspection, Report, Topic
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.cluster_backups import backups_of
+from matriarch.kube.config import Connection
+from matriarch.kube.errors import Conflict, Forbidden, WebhookUnavailable
+from matriarch.postgres.monitoring import TOKEN_KEY
+from matriarch.resources import names
+from matriarch.web import models, responses
+from matriarch.web.backend import NodeAction, Selection
+from matriarch.web.callers import bearer, token_namespace
+from matriarch.web.errors import Unauthorized
+from matriarch.web.kubernetes import backups, clusters, events, lookup, operations, recovery
+from matriarch.web.kubernetes.monitors import Monitors, QueryTextAccess
+from matriarch.web.requests import ResourceRequest
+
+MANAGER = "matriarch-web"
+CALL_TIMEOUT = 10.0  # timeout of one call to the API server, in seconds
+SLOTS = 4
+"""The number of requests that may list resources at once. Others wait, within their own timeout.
+
+This bounds memory: a request that lists a thousand Backups takes 15 MiB.
+"""
+PATCH_ATTEMPTS = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Kubernetes:
+    """What all requests share. `connection` locates the API server; its own credentials are never used."""
+
+    connection: Connection
+    monitors: Monitors = field(default_factory=Monitors)
+    slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
+
+    def backend_for(self, request: web.Request) -> KubernetesBackend:
+        token = bearer(request.headers.get("Authorization"))
+        if token is None:
+            raise Unauthorized(
+                "Send a Kubernetes token in the header Authorization: Bearer. Get one with `kubectl create token`."
+            )
+        return KubernetesBackend(self, token)
+
+
+@dataclass(frozen=True, slots=True)
+class KubernetesBackend:
+    shared: Kubernetes
+    token: str = field(repr=False)
+
+    async def session(self) -> models.Session:
+        async with self._client() as kube:
+            review = await kube.create({"kind": "SelfSubjectReview", "metadata": {}})
+        user = review["status"]["userInfo"].get("username")
+        return {"mode": "kubernetes", "user": user, "namespace": self._namespace(None), "version": __version__}
+
+    async def fleet(self, namespace: str | None) -> models.Fleet:
+        async with self.shared.slots, self._client() as kube:
+            if namespace is None:
+                return await lookup.discover_fleet(kube, self._namespace(None))
+            return {"allNamespaces": False, "clusters": await lookup.list_summaries(kube, namespace)}
+
+    async def permissions(self, selection: Selection) -> models.Permissions:
+        async with self._client() as kube:
+            namespace, name = await self._resolve(kube, selection)
+
+            async def may(verb: str, kind: str, resource: str = "") -> bool:
+                return view and await lookup.is_allowed(kube, verb, kind, namespace, resource)
+
+            view = await lookup.is_allowed(kube, "get", "DatabaseCluster", namespace, name)
+            spec = (await lookup.get_resource(kube, "DatabaseCluster", namespace, name))["spec"] if view else {}
+            operate = spec.get("engine") != "sqlite" and await may("patch", "DatabaseCluster", name)
+            return {
+                "view": view,
+                "queryText": await may("get", "Secret", names.insights_secret(name)),
+                "events": await may("list", "Event"),
+                "backup": await may("create", "Backup"),
+                "restore": await may("create", "Restore") and await may("list", "Backup"),
+                "promote": operate,
+                "sync": operate,
+            }
+
+    async def overview(self, selection: Selection) -> models.Overview:
+        return clusters.overview(await self._get_cluster(selection))
+
+    async def events(self, selection: Selection, limit: int) -> models.Events:
+        async with self._listing(selection) as (kube, namespace, name):
+            await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            return await events.list_events(kube, namespace, name, limit)
+
+    async def migrations(self, selection: Selection) -> models.Migrations:
+        async with self._listing(selection) as (kube, namespace, name):
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            return responses.migrations(cluster, await lookup.list_of_cluster(kube, "Migration", namespace, name))
+
+    async def backups(self, selection: Selection, limit: int) -> models.Backups:
+        # The cluster need not exist, because its Backups outlive it.
+        async with self._listing(selection) as (kube, namespace, name):
+            schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
+            found = await backups_of(kube, namespace, name)
+            return responses.backups(found, await kube.list("Restore", namespace), schedules, limit)
+
+    async def backup_health(self, selection: Selection) -> models.Health:
+        async with self._listing(selection) as (kube, namespace, name):
+            schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+        return responses.health(cluster, schedules, datetime.now(UTC))
+
+    async def recovery(self, selection: Selection) -> models.Recovery:
+        async with self._listing(selection) as (kube, namespace, name):
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
+            found = await backups_of(kube, namespace, name)
+            return recovery.recovery(cluster, found, schedules, await kube.list("Restore", namespace))
+
+    async def backup(self, namespace: str | None, name: str) -> models.Backup:
+        async with self._client() as kube:
+            return responses.backup(await lookup.get_resource(kube, "Backup", self._namespace(namespace), name))
+
+    async def restore(self, namespace: str | None, name: str) -> models.Restore:
+        async with self._client() as kube:
+            return responses.restore(await lookup.get_resource(kube, "Restore", self._namespace(namespace), name))
+
+    async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
+        async with self.shared.slots, self._client() as kube:
+            # Check for a repeated request first. The original may have created a second cluster in the namespace, which
+            # would make the default cluster ambiguous.
+            resource = await backups.find_earlier_request(kube, request, self._namespace(selection.namespace))
+            if resource is None:
+                resource = await backups.create(kube, request, *await self._resolve(kube, selection))
+        return responses.backup(resource) if resource["kind"] == "Backup" else responses.restore(resource)
+
+    async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
+        async with self._client() as kube:
+            namespace, name = await self._resolve(kube, selection)
+            for _ in range(PATCH_ATTEMPTS):
+                cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+                request = operations.plan(cluster, action, node_id, time.time_ns() // 1_000_000)
+                metadata = {
+                    "annotations": {operations.ANNOTATIONS[action]: request.annotation_value},
+                    "resourceVersion": cluster["metadata"]["resourceVersion"],  # of two concurrent requests, one wins
+                }
+                with suppress(Conflict):
+                    patched = await kube.patch("DatabaseCluster", namespace, name, {"metadata": metadata})
+                    return operations.describe(patched, request)
+        raise Refused(f"The state of {name} keeps changing: retry in a few seconds.", reason="OperationRunning")
+
+    async def operation(self, selection: Selection, operation_id: str) -> models.Operation:
+        return operations.describe(await self._get_cluster(selection), operations.parse_id(operation_id))
+
+    async def history(self, selection: Selection, seconds: int) -> History:
+        return await self.shared.monitors.read(
+            History, await self._get_cluster(selection), f"/v1/history?seconds={seconds}"
+        )
+
+    async def report(self, selection: Selection) -> Report:
+        async with self._client() as kube:
+            namespace, name = await self._resolve(kube, selection)
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            secret = None
+            with suppress(Forbidden):
+                secret = await kube.get("Secret", namespace, names.insights_secret(name))
+        token, ca = pki.text(secret, TOKEN_KEY), pki.text(secret, "ca.crt")
+        if token and ca:
+            return await self.shared.monitors.read(Report, cluster, "/v1/report", QueryTextAccess(token, ca))
+        return (await self.shared.monitors.read(Report, cluster, "/v1/report")).without_query_text()
+
+    async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
+        return await self.shared.monitors.read(Inspection, await self._get_cluster(selection), f"/v1/inspect/{topic}")
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[Kube]:
+        """Yield an API client that authenticates as the caller. Its connections serve only this request."""
+        kube = Kube(self.shared.connection.bearing(self.token), timeout=CALL_TIMEOUT, manager=MANAGER)
+        try:
+            yield kube
+        except WebhookUnavailable:
+            raise
+        except Unavailable as error:
+            raise Unavailable(f"The Kubernetes API server is unavailable: {error}.") from error
+        finally:
+            await kube.close()
+
+    @asynccontextmanager
+    async def _listing(self, selection: Selection) -> AsyncIterator[tuple[Kube, str, str]]:
+        """Wait for one of the slots, and yield a client with the cluster's namespace and name."""
+        async with self.shared.slots, self._client() as kube:
+            yield kube, *await self._resolve(kube, selection)
+
+    async def _get_cluster(self, selection: Selection) -> Object:
+        """Read the DatabaseCluster. This takes no slot, so that slow lists never delay the news of a failover."""
+        async with self._client() as kube:
+            return await lookup.get_resource(kube, "DatabaseCluster", *await self._resolve(kube, selection))
+
+    def _namespace(self, given: str | None) -> str:
+        namespace = given or token_namespace(self.token) or self.shared.connection.namespace
+        if not names.NAME.fullmatch(namespace):  # the token's claims are unverified
+            raise Refused("The token's namespace is invalid: set the namespace parameter.", reason="BadRequest")
+        return namespace
+
+    async def _resolve(self, kube: Kube, selection: Selection) -> tuple[str, str]:
+        """Return the namespace and name of the selected cluster. The default is the only one in the namespace."""
+        namespace = self._namespace(selection.namespace)
+        if selection.cluster is not None:
+            return namespace, selection.cluster
+        return namespace, lookup.only_cluster(await lookup.list_names(kube, "DatabaseCluster", namespace), namespace)

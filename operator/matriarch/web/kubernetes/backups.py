@@ -1,0 +1,55 @@
+"""Create the Backup or Restore that a request asks for."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from matriarch.common.errors import Refused
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.cluster_backups import backups_of
+from matriarch.kube.errors import Conflict
+from matriarch.repository import records
+from matriarch.web import requests
+from matriarch.web.kubernetes.lookup import get_resource
+from matriarch.web.kubernetes.recovery import recovery_sources
+from matriarch.web.requests import ResourceRequest
+
+
+async def find_earlier_request(kube: Kube, request: ResourceRequest, namespace: str) -> Object | None:
+    """Return the resource that an earlier request with the same Idempotency-Key created, if there is one."""
+    if request.kept_name is None:
+        return None
+    found = await kube.get(request.kind, namespace, request.kept_name)
+    return requests.check_same_request(found, request) if found is not None else None
+
+
+async def create(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:
+    name = request.kept_name or request.new_name(cluster, datetime.now(UTC))
+    if request.action == "create":
+        await get_resource(kube, "DatabaseCluster", namespace, cluster)
+        spec = requests.backup_for(request, cluster)
+    else:
+        spec = await _restore_spec(kube, request, namespace, cluster)
+    try:
+        return await kube.create(requests.resource(request, namespace, name, spec), strict=True)
+    except Conflict as error:
+        found = await find_earlier_request(kube, request, namespace) if error.exists else None
+        if found is None:
+            raise
+        return found  # an identical concurrent request created it
+
+
+async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:
+    target, backup_id = request.given.get("target"), request.given["backupId"]
+    if target is None:
+        await get_resource(kube, "DatabaseCluster", namespace, cluster)
+    elif await kube.get("DatabaseCluster", namespace, target) is not None:
+        raise Refused(
+            f"DatabaseCluster {target} already exists: choose another name, or omit target to replace the "
+            f"data of {cluster}.",
+            reason="TargetExists",
+        )
+    backups = await backups_of(kube, namespace, cluster)
+    if backup_id == "latest" and "recoveryTarget" in request.given:
+        backups = list(recovery_sources(backups, request.given["recoveryTarget"]))
+    return requests.restore_for(request, cluster, records.find_backup(backup_id, backups)["metadata"]["name"])

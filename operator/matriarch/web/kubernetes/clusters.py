@@ -1,0 +1,151 @@
+"""Convert a DatabaseCluster into its summary, topology and overview. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from matriarch.kube.client import Object
+from matriarch.repository.records import status as status_of
+from matriarch.web import health, models
+
+PROBLEM_WHEN_TRUE = frozenset({
+    "Advice", "InstanceWarnings", "PossibleLoss", "ReplacedDataKept", "Restoring", "Stalled", "SyncDegraded",
+    "VolumePressure",
+})  # fmt: skip
+"""Conditions that indicate a problem when True. Reconciling never does, and all others do when False."""
+_UNITS = {"": 1} | {unit: 1000**n for n, unit in enumerate("kMGTPE", 1)}
+_UNITS |= {f"{unit}i": 1024**n for n, unit in enumerate("KMGTPE", 1)}
+
+
+def leader(cluster: Object) -> str | None:
+    """Return the instance that serves as primary, or the designated primary of a replica cluster."""
+    status = status_of(cluster)
+    name: str | None = status.get("primary") or (status.get("replica") or {}).get("designatedPrimary")
+    return name
+
+
+def instances_in(cluster: Object, part: str) -> set[str]:
+    """Return the instances that `spec.replication.<part>` lists."""
+    return {each["instance"] for each in (cluster["spec"].get("replication") or {}).get(part) or ()}
+
+
+def conditions(cluster: Object) -> list[models.Condition]:
+    return [
+        {
+            "type": each["type"],
+            "status": each["status"],
+            "reason": each["reason"],
+            "message": each.get("message"),
+            "since": each.get("lastTransitionTime"),
+            "problem": _is_problem(each),
+        }
+        for each in status_of(cluster).get("conditions") or ()
+    ]
+
+
+def _is_problem(condition: Mapping[str, Any]) -> bool:
+    if condition["type"] == "Reconciling" or condition["reason"] == "ReplicaCluster":  # read-only on purpose
+        return False
+    return bool(condition["status"] == ("True" if condition["type"] in PROBLEM_WHEN_TRUE else "False"))
+
+
+def summary(cluster: Object) -> models.ClusterSummary:
+    metadata, spec, status = cluster["metadata"], cluster["spec"], status_of(cluster)
+    found = conditions(cluster)
+    state, message = health.assess(found)
+    backups = next((each["status"] for each in found if each["type"] == "BackupHealthy"), "Unknown")
+    lags = [node["lagSeconds"] for node in nodes(cluster) if node["role"] == "replica"]
+    return {
+        "name": metadata["name"],
+        "namespace": metadata["namespace"],
+        "engine": spec.get("engine") or "postgresql",
+        "version": status.get("postgresVersion") or (status.get("sqlite") or {}).get("version"),
+        "health": state,
+        "phase": status.get("phase") or "Pending",
+        "message": message,
+        "primary": leader(cluster),
+        "instances": spec.get("instances") or 1,
+        "readyInstances": status.get("readyInstances") or 0,
+        "maxLagSeconds": max((lag for lag in lags if lag is not None), default=None),
+        "backupsHealthy": {"True": True, "False": False}.get(backups),
+        "lastBackupAt": (status.get("backup") or {}).get("lastSuccessAt"),
+        "created": metadata.get("creationTimestamp"),
+    }
+
+
+def nodes(cluster: Object) -> list[models.Node]:
+    """Return the instances by name. Without a primary they have no `nodeId`, because the numbers may change."""
+    status, primary = status_of(cluster), leader(cluster)
+    instances = sorted(status.get("instanceStatuses") or (), key=lambda each: each["name"])
+    replicas = [each["name"] for each in instances if each["name"] != primary]
+    ids = {primary: "master-1"} | {name: f"slave-{n}" for n, name in enumerate(replicas, 1)} if primary else {}
+    candidates = set(replicas) - instances_in(cluster, "delayed") - instances_in(cluster, "cascading")
+    follows = (status.get("leadership") or {}).get("mode") == "follow"  # a replica cluster has no voters
+    return [
+        {
+            "name": each["name"],
+            "nodeId": ids.get(each["name"]),
+            "role": each.get("role") or "none",
+            "state": each.get("state") or "unreachable",
+            "ready": bool(each.get("ready")),
+            "upstream": each.get("upstream"),
+            "voter": bool(each.get("voter")),
+            "promotable": bool(
+                primary and each["name"] in candidates and each.get("ready") and (each.get("voter") or follows)
+            ),
+            "timeline": each.get("timeline"),
+            "lsn": each.get("lsn"),
+            "lagBytes": each.get("lagBytes"),
+            "lagSeconds": each.get("lagSeconds"),
+            "kubernetesNode": each.get("node"),
+            "message": each.get("message"),
+        }
+        for each in instances
+    ]
+
+
+def replication(cluster: Object) -> models.Replication:
+    status = status_of(cluster)
+    return {
+        "cluster": cluster["metadata"]["name"],
+        "namespace": cluster["metadata"]["namespace"],
+        "mode": (status.get("leadership") or {}).get("mode") or "alone",
+        "primary": leader(cluster),
+        "nodes": nodes(cluster),
+        "lastFailoverAt": status.get("lastFailoverAt"),
+        "switchover": _switchover(status["switchover"]) if status.get("switchover") else None,
+        "reportedAt": status.get("reportedAt"),
+    }
+
+
+def _switchover(status: Mapping[str, Any]) -> models.Switchover:
+    return {
+        "to": status.get("to"),
+        "state": status.get("state"),
+        "started": status.get("startedAt"),
+        "completed": status.get("finishedAt"),
+        "message": status.get("message"),
+    }
+
+
+def overview(cluster: Object) -> models.Overview:
+    status = status_of(cluster)
+    file = status.get("sqlite") or {}
+    return {
+        "summary": summary(cluster),
+        "conditions": conditions(cluster),
+        "replication": replication(cluster),
+        "storage": {
+            "volumeBytes": _bytes(status.get("volumeSize") or cluster["spec"]["storage"]["size"]),
+            "databaseBytes": file.get("sizeBytes"),
+            "freeBytes": file.get("freeBytes"),
+        },
+        "endpoints": {key: host for key, host in (status.get("endpoints") or {}).items() if key != "secret"},
+    }
+
+
+def _bytes(quantity: str | int) -> int | None:
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([A-Za-z]*)", str(quantity))
+    return int(float(match[1]) * _UNITS[match[2]]) if match is not None and match[2] in _UNITS else None

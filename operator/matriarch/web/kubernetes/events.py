@@ -1,0 +1,46 @@
+"""Collect the Events of a cluster, its instances, and the resources that refer to it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Forbidden
+from matriarch.resources import names
+from matriarch.web import models
+
+_RELATED_KINDS = frozenset({"Backup", "BackupSchedule", "Restore", "Migration"})
+
+
+async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> models.Events:
+    """Return the newest Events. Those of a kind that the caller may not list are left out."""
+    subjects = {f"DatabaseCluster/{cluster}"}
+    subjects |= {f"{kind}/{name}" for kind in ("Pod", "PersistentVolumeClaim") for name in names.instances(cluster, 9)}
+
+    def keep_event(event: Object) -> Object | None:
+        summary = _summarize(event)
+        is_candidate = summary["object"] in subjects or event["involvedObject"].get("kind") in _RELATED_KINDS
+        return {"summary": summary} if is_candidate else None
+
+    def keep_name(resource: Object) -> Object | None:
+        spec = resource["spec"]
+        return {"name": resource["metadata"]["name"]} if spec.get("target", spec).get("cluster") == cluster else None
+
+    events = [each["summary"] for each in await kube.list("Event", namespace, keep=keep_event)]
+    for kind in _RELATED_KINDS & {event["object"].partition("/")[0] for event in events}:
+        with suppress(Forbidden):
+            subjects |= {f"{kind}/{each['name']}" for each in await kube.list(kind, namespace, keep=keep_name)}
+    own = [event for event in events if event["object"] in subjects]
+    return {"events": sorted(own, key=lambda event: event["time"] or "", reverse=True)[:limit]}
+
+
+def _summarize(event: Object) -> models.Event:
+    subject, series = event["involvedObject"], event.get("series") or {}
+    return {
+        "time": series.get("lastObservedTime") or event.get("lastTimestamp") or event["metadata"]["creationTimestamp"],
+        "type": event.get("type") or "Normal",
+        "reason": event.get("reason") or "",
+        "message": event.get("message") or "",
+        "object": f"{subject.get('kind')}/{subject.get('name')}",
+        "count": series.get("count") or event.get("count") or 1,
+    }

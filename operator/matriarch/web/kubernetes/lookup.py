@@ -1,0 +1,85 @@
+"""Find resources, and ask the API server what the caller may do."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from matriarch.common.errors import Refused
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Forbidden
+from matriarch.kube.kinds import KINDS
+from matriarch.resources import names
+from matriarch.web import models
+from matriarch.web.kubernetes import clusters
+
+MAX_NAMESPACES = 100
+"""How many namespaces are tried one by one for a caller who may not list clusters in all of them."""
+
+
+async def get_resource(kube: Kube, kind: str, namespace: str, name: str) -> Object:
+    """Return a resource. Raises Refused (NotFound)."""
+    if not names.NAME.fullmatch(name):
+        raise Refused(f"{name[:80]} is not a valid {kind} name.", reason="NotFound")
+    found = await kube.get(kind, namespace, name)
+    if found is None:
+        raise Refused(f"There is no {kind} {name} in namespace {namespace}.", reason="NotFound")
+    return found
+
+
+async def list_of_cluster(kube: Kube, kind: str, namespace: str, cluster: str) -> list[Object]:
+    return await kube.list(kind, namespace, keep=lambda each: each if each["spec"]["cluster"] == cluster else None)
+
+
+async def list_names(kube: Kube, kind: str, namespace: str | None) -> list[str]:
+    found = await kube.list(kind, namespace, keep=lambda each: {"name": each["metadata"]["name"]})
+    return sorted(each["name"] for each in found)
+
+
+def only_cluster(candidates: list[str], namespace: str) -> str:
+    """Return the only cluster in the namespace. Raises Refused if there is none, or more than one."""
+    if not candidates:
+        raise Refused(f"There is no DatabaseCluster in namespace {namespace}.", reason="NotFound")
+    if len(candidates) > 1:
+        more = f" and {len(candidates) - 20} more" if len(candidates) > 20 else ""
+        raise Refused(
+            f"Namespace {namespace} has {len(candidates)} clusters ({', '.join(candidates[:20])}{more}): set the "
+            "cluster parameter.",
+            reason="ClusterAmbiguous",
+        )
+    return candidates[0]
+
+
+async def list_summaries(kube: Kube, namespace: str | None) -> list[models.ClusterSummary]:
+    """Return the clusters of one namespace, or of all if it is None."""
+    found = await kube.list("DatabaseCluster", namespace, keep=lambda each: {"summary": clusters.summary(each)})
+    return sorted((each["summary"] for each in found), key=lambda each: (each["namespace"], each["name"]))
+
+
+async def discover_fleet(kube: Kube, default_namespace: str) -> models.Fleet:
+    """Return every cluster that the caller may list and can find. Raises Forbidden if every list is denied.
+
+    Kubernetes cannot tell in which namespaces a user has permissions. Without a cluster-wide permission, this tries the
+    default namespace, and the others if the caller may list namespaces.
+    """
+    with suppress(Forbidden):
+        return {"allNamespaces": True, "clusters": await list_summaries(kube, None)}
+    namespaces = {default_namespace}
+    with suppress(Forbidden):
+        namespaces.update((await list_names(kube, "Namespace", None))[:MAX_NAMESPACES])
+    summaries: list[models.ClusterSummary] = []
+    denied: dict[str, Forbidden] = {}
+    for namespace in sorted(namespaces):
+        try:
+            summaries += await list_summaries(kube, namespace)
+        except Forbidden as error:
+            denied[namespace] = error
+    if len(denied) == len(namespaces):
+        raise denied[default_namespace]
+    return {"allNamespaces": False, "clusters": summaries}
+
+
+async def is_allowed(kube: Kube, verb: str, kind: str, namespace: str, name: str = "") -> bool:
+    resource = {"group": KINDS[kind].group, "resource": KINDS[kind].plural, "namespace": namespace, "name": name}
+    spec = {"resourceAttributes": {"verb": verb, **resource}}
+    review = await kube.create({"kind": "SelfSubjectAccessReview", "metadata": {}, "spec": spec})
+    return bool(review["status"]["allowed"])

@@ -1,0 +1,124 @@
+"""Read insights from the monitor in a cluster's primary Pod.
+
+The Pod's address comes from the DatabaseCluster's status, which a user may be able to write. So only IP addresses that
+a Pod can have are called, on fixed ports and paths and without redirects. A response is bounded, and only the fields of
+the expected document are passed on. The caller's Kubernetes token is never sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import json
+import ssl
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import aiohttp
+
+from matriarch.common.documents import from_document
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.kube.client import Object
+from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER
+from matriarch.repository.records import status as status_of
+from matriarch.resources import names
+from matriarch.web.kubernetes import clusters
+
+T = TypeVar("T")
+CONNECT_TIMEOUT = 3.0  # seconds
+TIMEOUT = 20.0  # seconds
+MAX_RESPONSE = 4 << 20  # bytes
+SLOTS = 16  # concurrent calls; with MAX_RESPONSE this bounds memory
+
+
+@dataclass(frozen=True, slots=True)
+class QueryTextAccess:
+    """The content of the Secret `<cluster>-insights`."""
+
+    token: str = field(repr=False)
+    ca: str
+
+
+def pod_host(address: str, *, allow_loopback: bool = False) -> str | None:
+    """Return the address as the host of a URL, or None if no Pod can have it."""
+    try:
+        ip = ipaddress.ip_address(address)
+    except ValueError:
+        return None
+    if isinstance(ip, ipaddress.IPv6Address) and (ip.ipv4_mapped or ip.scope_id):
+        return None
+    if ip.is_link_local or ip.is_multicast or ip.is_unspecified or (ip.is_loopback and not allow_loopback):
+        return None
+    return f"[{ip}]" if ip.version == 6 else str(ip)
+
+
+@dataclass(frozen=True, slots=True)
+class Monitors:
+    allow_loopback: bool = False
+    metrics_port: int = METRICS_PORT
+    queries_port: int = QUERIES_PORT
+    slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
+
+    async def read(self, kind: type[T], cluster: Object, path: str, access: QueryTextAccess | None = None) -> T:
+        """Return the document at `path`, over TLS if `access` is given. Raises Refused or Unavailable."""
+        instance, host = self._primary(cluster)
+        try:
+            async with self.slots, asyncio.timeout(TIMEOUT):
+                status, body = await self._get(cluster, instance, host, path, access)
+            document = json.loads(body, parse_constant=lambda _: None)
+            if status == 200:
+                return from_document(kind, document)
+            reason, message = str(document["reason"])[:64], str(document["message"])[:1024]
+        except TimeoutError:
+            raise _unavailable(instance, "did not respond in time. Check that no NetworkPolicy blocks it") from None
+        except (aiohttp.ClientSSLError, ssl.SSLError):
+            raise _unavailable(instance, "has no certificate from the CA in the cluster's insights Secret") from None
+        except (aiohttp.ClientError, OSError):
+            raise _unavailable(instance, "is not reachable. It may be starting, or monitoring is off") from None
+        except (ValueError, KeyError, TypeError, RecursionError):
+            raise _unavailable(instance, "sent an invalid or oversized response") from None
+        if status == 400:
+            raise Refused(message, reason=reason)
+        raise _unavailable(instance, f"reports: {message.rstrip('.')}")
+
+    def _primary(self, cluster: Object) -> tuple[str, str]:
+        primary = clusters.leader(cluster)
+        for instance in status_of(cluster).get("instanceStatuses") or ():
+            host = pod_host(instance.get("address") or "", allow_loopback=self.allow_loopback)
+            if instance["name"] == primary and host is not None:
+                return instance["name"], host
+        name = cluster["metadata"]["name"]
+        raise Unavailable(f"{name} has no primary with a Pod address yet: retry when it is ready.", reason="NoPrimary")
+
+    async def _get(
+        self, cluster: Object, instance: str, host: str, path: str, access: QueryTextAccess | None
+    ) -> tuple[int, bytes]:
+        url, options = f"http://{host}:{self.metrics_port}{path}", dict[str, Any]()
+        if access is not None:
+            metadata = cluster["metadata"]
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_verify_locations(cadata=access.ca)
+            url = f"https://{host}:{self.queries_port}{path}"
+            options = {
+                "ssl": context,
+                "server_hostname": f"{instance}.{names.members_service(metadata['name'])}.{metadata['namespace']}.svc",
+                "headers": {TOKEN_HEADER: access.token},
+            }
+        async with (
+            aiohttp.ClientSession(
+                timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
+                auto_decompress=False,
+                headers={"Accept-Encoding": "identity"},
+            ) as session,
+            session.get(url, allow_redirects=False, **options) as response,
+        ):
+            body = bytearray()
+            async for chunk in response.content.iter_any():
+                body += chunk
+                if len(body) > MAX_RESPONSE:
+                    raise ValueError("the response is too long")
+            return response.status, bytes(body)
+
+
+def _unavailable(instance: str, problem: str) -> Unavailable:
+    return Unavailable(f"The monitor of {instance} {problem}.", reason="MonitorUnavailable")
