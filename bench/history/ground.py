@@ -109,7 +109,9 @@ class Ground:
         image = mutants.build_image(mutant)
         nodeimages.load(self.nodes.cluster, [image.archive])
         original = self.spec, self.image
-        self.spec, self.image = {**self.spec, "image": image.name}, image.name
+        # A wrongly elected primary must keep the WAL since the fork, or its replicas cannot follow it.
+        parameters = {"wal_keep_size": "256MB"}
+        self.spec, self.image = {**self.spec, "image": image.name, "parameters": parameters}, image.name
         try:
             yield
         finally:
