@@ -111,6 +111,9 @@ class Key:
         """Return the key that opens `slot`, or None. 32 bytes that read as a passphrase are also tried as one."""
         if slot["alg"] == self.kind and slot["kek"] == self.id:
             return self
+        for raw in raw_keys(self.secret):
+            if (key := Key("A256GCM", raw)).id == slot["kek"]:
+                return key
         line = passphrase_line(self.secret)
         return line and Passphrase(line).for_slot(slot)
 
@@ -161,6 +164,24 @@ def passphrase_line(content):
     return line if line.lstrip().startswith("passphrase:") else None
 
 
+def as_text(content):
+    """Return the content as UTF-8 without a byte order mark or final line endings."""
+    encoding = "utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
+    return content.decode(encoding, "replace").rstrip("\r\n").encode()
+
+
+def raw_keys(content):
+    """Return the raw keys that a text can be. In a file of exactly 32 bytes, the line ending is part of the key."""
+    line = as_text(content)
+    return [line + ending for ending in (b"", b"\n", b"\r\n", b"\r") if len(line + ending) == 32]
+
+
+def listed(folder, pattern):
+    """Return the matching files in order, without those that macOS, Windows and Synology leave in folders."""
+    stray = (".", "@eadir", "thumbs.db", "desktop.ini")
+    return sorted(path for path in folder.glob(pattern) if not path.name.lower().startswith(stray))
+
+
 def read_key(path, private):
     if path == "-":
         return None
@@ -169,6 +190,9 @@ def read_key(path, private):
         return Key("A256GCM", text)
     if line := passphrase_line(text):
         return Passphrase(line)
+    if raw := raw_keys(text):
+        return Key("A256GCM", raw[0])
+    text = as_text(text)
     if text.lstrip().startswith(b"{"):
         return open_bundle(json.loads(text), private)
     text = b"".join(text.split())
@@ -229,7 +253,7 @@ class Store:
     def data_key(self, dek_id, slots, what):
         need(self.key is not None, f"{what} is encrypted; provide its key")
         slots = list(slots)
-        for path in sorted((self.folder / "keys" / dek_id).glob("*.json")):
+        for path in listed(self.folder / "keys" / dek_id, "*.json"):
             try:
                 added = json.loads(path.read_bytes())
                 slots.append({**added, "alg": added["alg"], "kek": added["kek"]})
@@ -363,7 +387,7 @@ def manifests(store):
     """Return all manifests, oldest first, each with its raw bytes, body and data key, or with an `error`."""
     found = []
     folder = store.folder / "manifests"
-    for path in sorted(folder.glob("*.json")) if folder.exists() else []:
+    for path in listed(folder, "*.json"):
         entry = {"name": path.name, "raw": path.read_bytes(), "dek": None, "error": None, "body": None}
         found.append(entry)
         try:
@@ -724,7 +748,7 @@ def missing_after(manifest, names, histories):
 def archived(store):
     """Verify each archived file and yield (name, content)."""
     system = json.loads((store.folder / "owner.json").read_bytes())["system_identifier"]
-    for path in sorted((store.folder / "wal").glob("*/*")) if (store.folder / "wal").exists() else []:
+    for path in listed(store.folder / "wal", "*/*"):
         encrypted = path.name.endswith(".zst.enc")
         need(encrypted or path.name.endswith(".zst"), f"{path} is not a Matriarch archive file")
         name = path.name.removesuffix(".enc").removesuffix(".zst")

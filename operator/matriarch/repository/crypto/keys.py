@@ -26,10 +26,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository.crypto import passphrase, sealed_box
+from matriarch.repository.crypto import key_text, passphrase, sealed_box
+from matriarch.repository.crypto.key_text import KEY_BYTES
 from matriarch.repository.crypto.passphrase import Derivation
 
-KEY_BYTES = 32
 derive = sealed_box.derive
 ENVIRONMENT = "BACKUP_ENCRYPTION_KEY"
 ALGORITHMS = ("A256GCM", sealed_box.ALGORITHM)  # supported slot algorithms
@@ -101,7 +101,9 @@ class Kek(ABC):
             return LocalKey(text)
         if (line := passphrase.read_line(text, origin=origin)) is not None:
             return PassphraseKey(line)
-        compact = b"".join(text.split())
+        if raw := key_text.raw_keys(text):
+            return LocalKey(raw[0])
+        compact = b"".join((key_text.printable_text(text) or text).split())
         if len(compact) == 2 * KEY_BYTES:
             with contextlib.suppress(binascii.Error):
                 return LocalKey(binascii.unhexlify(compact))
@@ -113,8 +115,8 @@ class Kek(ABC):
             secret = b""
         if len(secret) != KEY_BYTES or kind not in (b"", b"x25519-public", b"x25519-private"):
             raise Refused(
-                f"{origin} does not contain a valid encryption key: expected 32 bytes, raw (a trailing newline "
-                "counts), as 64 hex digits or as base64. Generate one with `openssl rand -base64 32`, or a pair with "
+                f"{origin} does not contain a valid encryption key: expected 32 bytes, raw, "
+                "as 64 hex digits or as base64. Generate one with `openssl rand -base64 32`, or a pair with "
                 f"`matriarch keys make`. To use a passphrase, write `{passphrase.PREFIX}` before it.",
                 reason=Reason.BAD_KEY,
             )
@@ -170,7 +172,7 @@ class LocalKey(Kek):
         with contextlib.suppress(Refused):
             if (line := passphrase.read_line(self.secret, origin="")) is not None:
                 return (self, *PassphraseKey(line).readers())
-        return (self,)
+        return (self, *(LocalKey(raw) for raw in key_text.raw_keys(self.secret) if raw != self.secret))
 
     def wrap(self, dek: Dek) -> dict[str, str]:
         _warn_once(self)

@@ -27,7 +27,7 @@ def test_the_forms_of_a_key(secret: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", [b"", b"short", b"a" * 31, b"=" * 44, b"g" * 64, base64.b64encode(bytes(31)), b"\xff" * 33]
+    "text", [b"", b"short", b"a" * 29, b"=" * 44, b"g" * 64, base64.b64encode(bytes(31)), b"\xff" * 33]
 )
 def test_what_is_no_key_is_not_quoted(text: bytes) -> None:
     with pytest.raises(Refused, match="x does not contain a valid encryption key") as error:
