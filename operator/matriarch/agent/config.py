@@ -87,6 +87,8 @@ class ArchiveSettings:
     kind: Literal["s3", "gcs"] = "s3"
     project: str | None = None  # GCS only
     name: str = ""  # the store's name in the spec
+    sse: Literal["aws:kms", "AES256"] | None = None  # S3 server-side encryption
+    kms_key_id: str | None = None
 
     @classmethod
     def parse(cls, doc: Mapping[str, Any] | None) -> ArchiveSettings | None:
@@ -105,6 +107,8 @@ class ArchiveSettings:
             kind="gcs" if doc.get("kind") == "gcs" else "s3",
             project=doc.get("project"),
             name=str(doc.get("name") or ""),
+            sse=doc.get("sse"),
+            kms_key_id=doc.get("kms_key_id"),
         )
 
 

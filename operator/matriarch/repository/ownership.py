@@ -94,8 +94,10 @@ def claim(
         _require_conditional_writes(store)
         with contextlib.suppress(ObjectExists):  # another writer was first: check which
             store.put(OWNER, canonical(mine), if_absent=True)
-        found = store.get(OWNER)
-    check_owner(store, found, system_identifier)
+        check_owner(store, store.get(OWNER), system_identifier)
+    else:
+        check_owner(store, found, system_identifier)
+        _recheck_conditional_writes(store, found)
 
 
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
@@ -143,6 +145,19 @@ def _require_conditional_writes(store: Store) -> None:
             "there; upgrade that server or use another one.",
             reason=Reason.STORE_OVERWRITES,
         )
+
+
+def _recheck_conditional_writes(store: Store, owner_file: bytes) -> None:
+    """Repeat the test, because some servers stop honoring the condition when the bucket's versioning changes.
+
+    Writing the owner file's own content over it leaves nothing to delete and does no harm. Success can also mean that a
+    response was lost, so the full test then decides.
+    """
+    try:
+        store.put(OWNER, owner_file, if_absent=True)
+    except ObjectExists:
+        return
+    _require_conditional_writes(store)
 
 
 def check_owner(store: Store, found: bytes | None, system_identifier: str) -> None:

@@ -35,6 +35,14 @@ class ObjectLock:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ServerSideEncryption:
+    """The encryption that S3 is asked to apply to each new object, in addition to Matriarch's own."""
+
+    algorithm: Literal["aws:kms", "AES256"]
+    kms_key_id: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class S3Store:
     bucket: str
     prefix: str = ""
@@ -44,6 +52,7 @@ class S3Store:
     credentials: str = STORE_FOLDER  # folder with access-key, secret-key, session-token, ca.crt; "" = AWS chain only
     lock: ObjectLock | None = None  # a bucket without Object Lock is rejected
     as_of: str | None = None  # RFC 3339: read a versioned bucket as of this time, read-only
+    encryption: ServerSideEncryption | None = field(default=None, metadata=LEFT_OUT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -67,7 +67,7 @@ def _place(store: BackupStore) -> Object:
         }
     s3 = store.s3
     assert s3 is not None  # guaranteed by the resource's validation rules
-    lock = s3.object_lock
+    lock, sse = s3.object_lock, s3.server_side_encryption
     return {
         "bucket": s3.bucket,
         "prefix": (s3.prefix or "").strip("/"),
@@ -75,6 +75,7 @@ def _place(store: BackupStore) -> Object:
         "endpoint": s3.endpoint,
         "path_style": s3.force_path_style,
         **({} if lock is None else {"lock": {"mode": lock.mode.upper(), "days": lock.days}}),
+        **({} if sse is None else {"sse": sse.algorithm or "aws:kms", "kms_key_id": sse.kms_key_id}),
     }
 
 

@@ -143,7 +143,7 @@ class FaultProxy:
                 size = f"Content-Type: text/plain\r\nContent-Length: {len(text)}\r\nConnection: close"
                 client.sendall(f"HTTP/1.1 404 Not Found\r\n{size}\r\n\r\n{text}".encode())
             case _:
-                client.sendall(_error(*_CODES[fault], bodiless=method == "HEAD"))
+                client.sendall(error_response(*_CODES[fault], bodiless=method == "HEAD"))
 
     def _pass_on(self, request: bytes) -> bytes:
         with socket.create_connection((self._real.address, self._real.port), timeout=60) as plain:
@@ -160,7 +160,7 @@ def _exchange(server: socket.socket, request: bytes) -> bytes:
     return b"".join(iter(lambda: server.recv(1 << 18), b""))
 
 
-def _error(status: str, code: str, *, bodiless: bool) -> bytes:
+def error_response(status: str, code: str, *, bodiless: bool = False) -> bytes:
     text = f"<?xml version='1.0'?><Error><Code>{code}</Code><Message>struck by a test</Message></Error>"
     body = "" if bodiless else text
     return (

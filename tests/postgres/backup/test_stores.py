@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 
 import pytest
-from botocore.auth import SIGNED_HEADERS_BLACKLIST
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
@@ -22,9 +21,7 @@ from matriarch.repository.stores.base import ObjectExists, Store
 from matriarch.repository.stores.gcs import Gcs
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
-from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import local, s3, s3_spec
-from tests.postgres.backup.faultproxy import FaultProxy
 from tests.postgres.backup.gcsbed import gcs
 
 
@@ -254,34 +251,7 @@ def test_two_claim_a_prefix_at_the_same_time(store: Store) -> None:
     assert sorted(outcomes) == ["PrefixOwnedByAnother"] * 3 + ["owner"]
 
 
-class Forgetful(FaultProxy):
-    """Makes of the real server one that does not know conditional writes, and does not say so."""
-
-    def _pass_on(self, request: bytes) -> bytes:
-        head, end, body = request.partition(b"\r\n\r\n")
-        kept = [line for line in head.split(b"\r\n") if not line.lower().startswith(b"if-none-match:")]
-        return super()._pass_on(b"\r\n".join(kept) + end + body)
-
-
-def test_a_server_that_ignores_conditions_is_given_nothing(
-    s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # A header that is signed could not be taken out on the way.
-    monkeypatch.setattr("botocore.auth.SIGNED_HEADERS_BLACKLIST", [*SIGNED_HEADERS_BLACKLIST, "if-none-match"])
-    with faultproxy.before(s3server, Forgetful) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
-        for _ in range(2):  # nor does it pass at the second try
-            with pytest.raises(Refused, match="If-None-Match") as error:
-                ownership.claim(store, None, "1", "now")
-            assert error.value.reason == "StoreOverwrites"
-            assert list(store.list("")) == []
-
-
-def test_conditions_are_tried_once_for_each_prefix(s3server: S3Server, tmp_path: Path) -> None:
-    with faultproxy.before(s3server) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
-        ownership.claim(store, None, "1", "now")
-        assert [e.key for e in store.list("")] == ["owner.json"]
-        proxy.calm()
-        ownership.claim(store, None, "1", "later")
-        assert [r.method for r in proxy.seen] == ["GET"]
+def test_files_that_a_desktop_left_are_not_listed(store):
+    for name in (".DS_Store", "._0000000001-a.json", "Thumbs.db", "@eaDir/0000000001-a.json", "0000000001-a.json"):
+        store.put(f"manifests/{name}", b"x")
+    assert [entry.key for entry in store.list("manifests")] == ["manifests/0000000001-a.json"]

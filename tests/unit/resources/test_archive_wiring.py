@@ -14,11 +14,13 @@ import pytest
 
 from matriarch.agent.config import ArchiveSettings, ClusterConfig
 from matriarch.agent.state import PostgresState, StatusReport, VolumeState
+from matriarch.agent.volume import archiving
 from matriarch.agent.volume import archiving as module
 from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.cli.standalone.context import parse_store
 from matriarch.controller.backup import archive_key, store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent
@@ -31,7 +33,15 @@ from matriarch.engines.postgresql.wal_archive import main as archive_main
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.postgres.config.settings import Archive as Mode
 from matriarch.postgres.config.settings import ServerSettings, render_main
-from matriarch.repository.spec import ClusterIdentity, GcsStore, LocalStore, ObjectLock, S3Store, StoreSpec
+from matriarch.repository.spec import (
+    ClusterIdentity,
+    GcsStore,
+    LocalStore,
+    ObjectLock,
+    S3Store,
+    ServerSideEncryption,
+    StoreSpec,
+)
 from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
@@ -339,3 +349,13 @@ def test_the_archivers_folder_is_where_the_clusters_backups_are() -> None:
         assert (archive_main._with_folder(local, 74).local or pytest.fail("no folder")).prefix == wanted
         assert archive_main._with_folder(replace(s3, own_folder=False), 74) == s3.store
     assert store.folder("prod", "orders", "74") == "prod/orders-74"
+
+
+def test_server_side_encryption_reaches_the_archiver_and_the_jobs():
+    s3 = {**S3, "serverSideEncryption": {"kmsKeyId": "alias/backups"}}
+    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": s3}]})
+    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+    expected = ServerSideEncryption(algorithm="aws:kms", kms_key_id="alias/backups")
+    assert store.spec(place).s3.encryption == expected
+    assert archiving._store(read(b).archive, "").s3.encryption == expected
+    assert parse_store("s3://bucket/prefix?kms-key-id=alias/backups", None).s3.encryption == expected

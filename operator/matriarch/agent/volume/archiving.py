@@ -23,7 +23,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
 from matriarch.postgres.lsn import segment_name
-from matriarch.repository.spec import ClusterIdentity, GcsStore, ObjectLock, S3Store, StoreSpec
+from matriarch.repository.spec import ClusterIdentity, GcsStore, ObjectLock, S3Store, ServerSideEncryption, StoreSpec
 
 log = logging.getLogger(__name__)
 
@@ -210,6 +210,7 @@ def _store(settings: ArchiveSettings, credentials: str) -> StoreSpec:
             path_style=settings.path_style,
             credentials=credentials,
             lock=_lock(settings.lock),
+            encryption=settings.sse and ServerSideEncryption(algorithm=settings.sse, kms_key_id=settings.kms_key_id),
         )
     )
 

@@ -51,6 +51,23 @@ class ObjectLock(Model):
     """Days from upload. Should exceed both backup retention and the recovery window."""
 
 
+class ServerSideEncryption(Model):
+    """Sends encryption headers with each new object. Needed only if the bucket's policy requires them."""
+
+    algorithm: Literal["aws:kms", "AES256"] | None = None
+    """Defaults to `aws:kms`."""
+    kms_key_id: Annotated[str, Field(min_length=1, max_length=2048, pattern=r"^[-_:/a-zA-Z0-9]+$")] | None = None
+    """A key's ID, ARN or alias. Defaults to the AWS managed key."""
+
+    rules: ClassVar[tuple[Rule, ...]] = (
+        Rule(
+            cel="!has(self.kmsKeyId) || !has(self.algorithm) || self.algorithm == 'aws:kms'",
+            message="kmsKeyId works only with the algorithm aws:kms",
+            broken=lambda sse: sse.kms_key_id is not None and sse.algorithm == "AES256",
+        ),
+    )
+
+
 class S3Bucket(Model):
     """An S3-compatible bucket to read."""
 
@@ -75,6 +92,7 @@ class S3Store(S3Bucket):
     delete_credentials: S3Credentials | None = None
     """Used only by retention and expiry, so `credentials` needs no delete permission."""
     object_lock: ObjectLock | None = None
+    server_side_encryption: ServerSideEncryption | None = None
 
 
 class GcsCredentials(Model):

@@ -24,7 +24,7 @@ from matriarch.jobs.spec import BackupTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.ownership import only_cluster
-from matriarch.repository.spec import GcsStore, LocalStore, S3Store, StoreSpec
+from matriarch.repository.spec import GcsStore, LocalStore, S3Store, ServerSideEncryption, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
@@ -49,11 +49,21 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
             raise Refused(f"{text} has no bucket name. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
         endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
         prefix = unquote(parts.path).strip("/")
-        asked = parse_qs(parts.query, keep_blank_values=True)
-        if set(asked) - {"as-of"}:
-            raise Refused(f"{text} has an unsupported query parameter. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
-        moment = to_rfc3339(unquote(parts.query.partition("=")[2])) if asked else None
-        where = S3Store(bucket=parts.netloc, prefix=prefix, endpoint=endpoint, credentials="", as_of=moment)
+        asked = parse_qs(parts.query.replace("+", "%2B"), keep_blank_values=True)  # a time zone, not a space
+        if set(asked) - {"as-of", "sse", "kms-key-id"}:
+            raise Refused(
+                f"{text} has an unsupported query parameter. The supported ones are as-of, sse and kms-key-id.",
+                reason=Reason.BAD_SPEC,
+            )
+        moment = to_rfc3339(asked["as-of"][0]) if "as-of" in asked else None
+        where = S3Store(
+            bucket=parts.netloc,
+            prefix=prefix,
+            endpoint=endpoint,
+            credentials="",
+            as_of=moment,
+            encryption=_server_side_encryption(asked),
+        )
         return StoreSpec(s3=where)
     if parts.scheme == "gs":
         return StoreSpec(gcs=_gcs(text, endpoint))
@@ -64,6 +74,17 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
         )
     path = unquote(parts.path) if parts.scheme == "file" else text
     return StoreSpec(local=LocalStore(path=str(Path(path).expanduser().absolute())))
+
+
+def _server_side_encryption(query: dict[str, list[str]]) -> ServerSideEncryption | None:
+    match query.get("sse"), query.get("kms-key-id"):
+        case None, None:
+            return None
+        case ["AES256"], None:
+            return ServerSideEncryption(algorithm="AES256")
+        case None | ["aws:kms"], key:
+            return ServerSideEncryption(algorithm="aws:kms", kms_key_id=key[0] if key else None)
+    raise Refused("sse must be aws:kms or AES256, and kms-key-id works only with aws:kms.", reason=Reason.BAD_SPEC)
 
 
 def _gcs(text: str, endpoint: str | None) -> GcsStore:
@@ -107,8 +128,14 @@ def backup(
 ) -> None:  # fmt: skip
     # Imported here, so that the SQLite commands do not load the PostgreSQL engine.
     from matriarch.engines.postgresql.dump import backup as engine
+    from matriarch.engines.postgresql.logical.native import NATIVE
     from matriarch.engines.postgresql.server import Server
 
+    if directory and NATIVE is None:
+        note(
+            "warning: This installation lacks the C library of the image, so large tables are not read in parallel. "
+            "The backup is complete all the same. See docs/install.md."
+        )
     stop, tracker = start_tracking(max_rate)
 
     async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:

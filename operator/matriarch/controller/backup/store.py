@@ -99,6 +99,7 @@ def _whole(place: StoreLocation) -> repository_spec.StoreSpec:
                 path_style=s3.force_path_style,
                 lock=_lock(s3),
                 as_of=place.as_of,
+                encryption=_server_side_encryption(s3),
             )
         )
     if (gcs := place.store.gcs) is not None:
@@ -129,6 +130,12 @@ def address(place: StoreLocation) -> str:
 def key_names(place: StoreLocation) -> tuple[str, ...]:
     """Return the names of the files in a Job's key folder."""
     return (KEY_FILE,) if place.key is not None else ()
+
+
+def _server_side_encryption(s3: S3Store) -> repository_spec.ServerSideEncryption | None:
+    if (wanted := s3.server_side_encryption) is None:
+        return None
+    return repository_spec.ServerSideEncryption(algorithm=wanted.algorithm or "aws:kms", kms_key_id=wanted.kms_key_id)
 
 
 def _lock(s3: S3Store) -> repository_spec.ObjectLock | None:

@@ -5,6 +5,7 @@ Every implementation guarantees:
 - `Upload.finish`, and `put` with `if_absent`, never replace an object. Of two writers, one wins.
 - An object is either absent or complete.
 - No call blocks forever.
+- Listings omit stray files (`is_stray`).
 
 Failures raise Refused, Unavailable or Corrupt with a `Reason`. Keys are relative to the store's prefix.
 """
@@ -23,6 +24,19 @@ from matriarch.common.reasons import Reason
 PART_OF_MANY = 5 << 20  # bytes; S3's minimum part size, used when several objects are written at once
 MAX_GET_BYTES = 64 << 20  # bytes; the limit for `get`, larger than any manifest
 CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 rejects a larger skew
+
+
+_STRAY_NAMES = frozenset(
+    (".ds_store", ".appledouble", ".directory", ".localized", "thumbs.db", "desktop.ini", "@eadir", "icon\r")
+)
+
+
+def is_stray(key: str) -> bool:
+    """Return whether a listing should omit the key: a folder marker, or a file that a desktop or a NAS left."""
+    parts = key.lower().split("/")
+    return not parts[-1] or any(
+        part in _STRAY_NAMES or part.startswith("._") or part.endswith(":zone.identifier") for part in parts
+    )
 
 
 class ObjectExists(Exception):  # noqa: N818 - named for the outcome

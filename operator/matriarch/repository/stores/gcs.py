@@ -27,7 +27,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import GcsStore
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
 from matriarch.repository.stores.gcs_errors import explain, unavailable
 from matriarch.repository.stores.gcs_protocol import (
     BINARY,
@@ -273,8 +273,7 @@ class Gcs:
             for e in page.get("items", ()):
                 # Objects are immutable and an overwrite creates a new generation, so this is the write time.
                 written = datetime.fromisoformat(e["timeCreated"])
-                # A key that ends in a slash is a folder marker.
-                if (key := e["name"].removeprefix(self._prefix)) != after and not key.endswith("/"):
+                if (key := e["name"].removeprefix(self._prefix)) != after and not is_stray(key):
                     yield Entry(key, int(e["size"]), written)
             if not page.get("nextPageToken"):
                 return

@@ -98,7 +98,7 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
             "key file, or use Workload Identity or the instance's service account.",
             reason=Reason.CREDENTIALS_MISSING,
         )
-    if isinstance(error, auth.TransportError) or getattr(error, "retryable", False):
+    if isinstance(error, auth.TransportError) or getattr(error, "retryable", False) or _is_outage(error.__cause__):
         return unavailable(where, text)
     if "short-lived token" in text:  # the token service's message when the clock is hours off
         return Refused(
@@ -108,6 +108,18 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
     return Refused(
         f"Authentication to {where} failed ({text}); check the service account and its key.",
         reason=Reason.CREDENTIALS_REFUSED,
+    )
+
+
+def _is_outage(cause: BaseException | None) -> bool:
+    """Return whether a token refresh failed because the metadata server was unavailable.
+
+    The library reports a refusal by that server as a TransportError too, but then attaches the response.
+    """
+    from google.auth import exceptions as auth
+
+    return isinstance(cause, auth.TransportError) and not any(
+        getattr(argument, "status", None) in (400, 401, 403, 404) for argument in cause.args
     )
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import LocalStore
-from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload, is_stray
 
 _PART = ".part"
 _PIECE = 1 << 20
@@ -125,7 +125,7 @@ class LocalDirectory:
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         for path in self._files(folder):
-            if not path.name.endswith(_PART) and self._key(path) > after:
+            if not path.name.endswith(_PART) and self._key(path) > after and not is_stray(self._key(path)):
                 with contextlib.suppress(FileNotFoundError):  # deleted after the listing
                     stat = path.stat()
                     yield Entry(self._key(path), stat.st_size, datetime.fromtimestamp(stat.st_mtime, UTC))
@@ -270,7 +270,8 @@ def _explain(error: OSError, path: Path) -> MatriarchError:
         )
     if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
         return Refused(
-            f"Cannot access the store at {path} ({why}); give this user write permission there.",
+            f"Cannot access the store at {path} ({why}); give this user permission to read there, and to "
+            "write if the command changes the store.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     return Unavailable(f"I/O error in the store at {path} ({why}).", reason=Reason.STORE_UNAVAILABLE)

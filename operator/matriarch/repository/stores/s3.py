@@ -26,7 +26,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
 from matriarch.repository.stores.retry import with_retries
 from matriarch.repository.stores.s3_errors import (
     NAMED,
@@ -34,8 +34,10 @@ from matriarch.repository.stores.s3_errors import (
     explain,
     explain_lock,
     is_missing,
+    is_not_implemented,
     is_precondition_failed,
     may_have_worked,
+    no_conditional_writes,
     required_field,
 )
 
@@ -101,12 +103,17 @@ class S3:
         if found.get("ObjectLockEnabled") != "Enabled":
             raise explain_lock(None, self.address)
 
-    def _retention(self, key: str) -> dict[str, Any]:
-        lock = self._spec.lock
-        if lock is None or key.partition("/")[0] not in LOCKED:
-            return {}
-        until = datetime.now(UTC) + timedelta(days=lock.days)
-        return {"ObjectLockMode": lock.mode, "ObjectLockRetainUntilDate": until}
+    def _protection(self, key: str) -> dict[str, Any]:
+        """Return the Object Lock and server-side encryption arguments of a request that creates the object."""
+        arguments: dict[str, Any] = {}
+        if (lock := self._spec.lock) is not None and key.partition("/")[0] in LOCKED:
+            until = datetime.now(UTC) + timedelta(days=lock.days)
+            arguments |= {"ObjectLockMode": lock.mode, "ObjectLockRetainUntilDate": until}
+        if (encryption := self._spec.encryption) is not None:
+            arguments["ServerSideEncryption"] = encryption.algorithm
+            if encryption.kms_key_id:
+                arguments["SSEKMSKeyId"] = encryption.kms_key_id
+        return arguments
 
     def get(self, key: str) -> bytes | None:
         def once() -> bytes:
@@ -165,7 +172,7 @@ class S3:
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         condition: dict[str, Any] = {"IfNoneMatch": "*"} if if_absent else {}
-        condition |= self._retention(key)
+        condition |= self._protection(key)
         lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
 
         def once() -> None:
@@ -175,6 +182,8 @@ class S3:
                     Bucket=self._bucket, Key=self._prefix + key, Body=data, ContentMD5=md5(data), **condition
                 )
             except Exception as error:
+                if if_absent and is_not_implemented(error):
+                    raise no_conditional_writes(self.address) from error
                 no_answer = getattr(error, "response", None) is None
                 lost = lost or may_have_worked(error)  # record this before the check, which may also fail
                 # A server that rejects early may disconnect before its error is read, so check for the object.
@@ -208,8 +217,8 @@ class S3:
                 )
             )
             for found in page.get("Contents", ()):
-                if not found["Key"].endswith("/"):  # some tools create such keys as folder markers
-                    yield Entry(found["Key"].removeprefix(self._prefix), found["Size"], found["LastModified"])
+                if not is_stray(key := found["Key"].removeprefix(self._prefix)):
+                    yield Entry(key, found["Size"], found["LastModified"])
             if not page.get("IsTruncated"):
                 return
             token = {"ContinuationToken": page["NextContinuationToken"]}
@@ -415,7 +424,7 @@ class MultipartUpload:
         client = self._store.client
         if self._id is None:
             # A retry may leave an empty upload behind, which `catalog.sweep` removes.
-            kept = self._store._retention(self._key)  # noqa: SLF001 - internal to the store
+            kept = self._store._protection(self._key)  # noqa: SLF001 - internal to the store
             mark = {_MARK: self._token}
             self._id = str(
                 call(
@@ -474,6 +483,8 @@ class MultipartUpload:
                     **self._target(), UploadId=str(self._id), MultipartUpload={"Parts": parts}, IfNoneMatch="*"
                 )
             except Exception as error:
+                if is_not_implemented(error):
+                    raise no_conditional_writes(self._store.address) from error
                 lost = lost or may_have_worked(error)
                 # After a lost response, the upload may be missing because it was completed.
                 if lost and (is_missing(error) or is_precondition_failed(error)) and self._is_there():
@@ -489,7 +500,8 @@ class MultipartUpload:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
         client = self._store.client
         found = self._store._unless_missing(lambda: client.head_object(**self._target()), self._key)  # noqa: SLF001
-        return found is not None and found.get("Metadata", {}).get(_MARK) == self._token
+        metadata = found.get("Metadata", {}) if found is not None else {}
+        return any(name.lower() == _MARK and value == self._token for name, value in metadata.items())
 
     def abort(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)

@@ -16,6 +16,7 @@ from matriarch.common.reasons import Reason
 _RETRYABLE = {
     "SlowDown", "ServiceUnavailable", "InternalError", "RequestTimeout", "RequestTimeoutException", "Throttling",
     "ThrottlingException", "TooManyRequests", "OperationAborted", "ConditionalRequestConflict", "BadDigest",
+    "KMS.ThrottlingException", "KMS.KMSInternalException", "KMS.DependencyTimeoutException",
     "500", "502", "503", "504", "429", "409",
     "404",  # no S3 error code: a proxy cannot find the store at the moment
     "ExistingObjectIsDirectory",  # versitygw also returns this when a delete removes the folder during a put
@@ -98,16 +99,37 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
             f"{where} rejected the credentials ({code}); check the access key, secret key and region.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
+    if code not in _RETRYABLE and status < 500 and (code.startswith("KMS.") or "kms:" in text):
+        return Refused(
+            f"{where} cannot use its KMS key ({code}: {text}); check that the key is enabled, and grant "
+            "kms:GenerateDataKey and kms:Decrypt on it.",
+            reason=Reason.CREDENTIALS_REFUSED,
+        )
     if code in _DENIED or status in (401, 403):
         return Refused(
-            f"Access to {where} was denied ({code}: {text}); grant list, get, put and delete there.",
+            f"Access to {where} was denied ({code}: {text}); grant list, get, put and delete there. If the bucket's "
+            "policy requires an encryption header, set serverSideEncryption.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if code in ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "507"):
         return Unavailable(f"The store {where} is full ({code}).", reason=Reason.STORE_FULL)
-    if code in _RETRYABLE or status >= 500:
+    if code == "NoSuchUpload":
+        return Refused(
+            f"{where} removed an upload that was still running. Raise its limit for unfinished uploads (the lifecycle "
+            "rule AbortIncompleteMultipartUpload, or stale_uploads_expiry in MinIO), or raise maxRate.",
+            reason=Reason.STORE_REFUSED,
+        )
+    if (code in _RETRYABLE or status >= 500) and not is_not_implemented(error):
         return _unavailable(where, f"{code or status}: {text}")
     return Refused(f"{where} rejected the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
+
+
+def no_conditional_writes(where: str) -> Refused:
+    return Refused(
+        f"{where} does not implement conditional writes (If-None-Match), which keep backups and WAL from being "
+        "overwritten; use a server from the list in docs/stores.md.",
+        reason=Reason.STORE_OVERWRITES,
+    )
 
 
 def _no_credentials(where: str, _: str) -> MatriarchError:
@@ -165,6 +187,10 @@ NAMED = ("NoSuchKey", "NoSuchUpload")
 
 def is_missing(error: BaseException) -> bool:
     return code_of(error) in (*NAMED, "404", "NotFound")
+
+
+def is_not_implemented(error: BaseException) -> bool:
+    return code_of(error) in ("NotImplemented", "501")
 
 
 def is_precondition_failed(error: BaseException) -> bool:

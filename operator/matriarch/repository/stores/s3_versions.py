@@ -15,7 +15,7 @@ from typing import NoReturn
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, UnfinishedUpload, Upload
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, UnfinishedUpload, Upload, is_stray
 from matriarch.repository.stores.s3 import S3
 
 
@@ -114,7 +114,7 @@ class AsOf:
         at = self._at(f"{folder}/" if folder else "")
         self._known |= at
         for key in sorted(at):
-            if key > after and (version := at[key]) is not None:
+            if key > after and not is_stray(key) and (version := at[key]) is not None:
                 yield Entry(key, version.size, version.modified)
 
     def now(self) -> datetime:

@@ -41,6 +41,7 @@ T = TypeVar("T")
 STORES_ITSELF = 120.0  # Seconds that a replica waits for the primary before it uploads a file itself.
 # Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
 NEVER_COMES = 300.0
+CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
 LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
@@ -95,7 +96,7 @@ class Archiver:
         self._parallel, self._patience = parallel, patience
         self.leads = leads
         self._repository: WalRepository | None = None
-        self._claimed = False
+        self._next_claim = 0.0
         self._state = _State()
         self._wake = asyncio.Event()
         self._changed = asyncio.Condition()
@@ -291,9 +292,9 @@ class Archiver:
             if repository.has(name):
                 return 0
         if self.leads or waited > STORES_ITSELF:
-            if not self._claimed:
+            if time.monotonic() >= self._next_claim:
                 repository.claim()
-                self._claimed = True
+                self._next_claim = time.monotonic() + CLAIM_INTERVAL
             return repository.put(name, data)
         if not repository.confirm(name, data):
             raise Unavailable(f"the primary has not archived {name} yet", reason=ArchiveReason.NOT_YET)

@@ -55,6 +55,8 @@ def _replica(cluster_store: StoreSpec) -> dict[str, Any]:
         if s3.as_of is not None:
             raise Refused("Litestream cannot read an earlier state of a bucket; remove asOf.", reason=Reason.BAD_SPEC)
         optional = {"region": s3.region, "endpoint": s3.endpoint, "force-path-style": s3.path_style}
+        if s3.encryption is not None:
+            optional["sse-kms-key-id"] = s3.encryption.kms_key_id
         given = {key: value for key, value in optional.items() if value is not None}
         return {"type": "s3", "bucket": s3.bucket, "path": s3.prefix, **given}
     if store.gcs is not None:
