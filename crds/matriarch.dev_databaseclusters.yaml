@@ -1468,6 +1468,26 @@ spec:
                                     maximum: 36500
                                     minimum: 1
                                     type: integer
+                              serverSideEncryption:
+                                description: Sends encryption headers with each new object. Needed only if the bucket's policy
+                                  requires them.
+                                type: object
+                                x-kubernetes-validations:
+                                  - message: kmsKeyId works only with the algorithm aws:kms
+                                    rule: '!has(self.kmsKeyId) || !has(self.algorithm) || self.algorithm == ''aws:kms'''
+                                properties:
+                                  algorithm:
+                                    description: Defaults to `aws:kms`.
+                                    enum:
+                                      - aws:kms
+                                      - AES256
+                                    type: string
+                                  kmsKeyId:
+                                    description: A key's ID, ARN or alias. Defaults to the AWS managed key.
+                                    maxLength: 2048
+                                    minLength: 1
+                                    pattern: ^[-_:/a-zA-Z0-9]+$
+                                    type: string
                           gcs:
                             description: A Google Cloud Storage bucket.
                             required:

@@ -43,6 +43,12 @@ _SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
 CLUSTERS: tuple[Bad, ...] = (
     cluster(
+        "a KMS key without KMS",
+        _store(s3={**S3, "serverSideEncryption": {"algorithm": "AES256", "kmsKeyId": "alias/backups"}}),
+        "spec.backup.stores[0].s3.serverSideEncryption",
+        "kmsKeyId works only with the algorithm aws:kms",
+    ),
+    cluster(
         "shipping with PostgreSQL",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "shipping": _SHIPPING}},
         "spec.backup.shipping",

@@ -24,6 +24,9 @@ spec:
           objectLock:
             mode: Compliance
             days: 45
+          # Only if the bucket's policy requires encryption headers.
+          serverSideEncryption:
+            kmsKeyId: alias/ledger-backups
     walArchive:
       store: main
       recoveryWindowDays: 30
