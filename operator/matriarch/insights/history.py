@@ -59,7 +59,7 @@ CREATE TABLE IF NOT EXISTS buckets (
 CREATE INDEX IF NOT EXISTS buckets_by_expiry ON buckets (expires);
 """
 _COLUMNS = "kind, step, start, instance, origin, updated, expires, document"
-_COLUMN_TYPES = (str, int, int, str, str, (int, float), (int, float), str)
+_COLUMN_TYPES: tuple[Any, ...] = (str, int, int, str, str, (int, float), (int, float), str)
 _KEY = "kind = ? AND step = ? AND start = ? AND instance = ? AND origin = ?"
 
 Key = tuple[str, str]
@@ -185,9 +185,13 @@ class HistoryStore:
         return History(step, self._attempt(read, ()))
 
     def record_statements(self, instance: str, snapshot: Snapshot) -> dict[Key, Counters]:
-        """Store and return the increase since the previous snapshot. The first snapshot is only a baseline."""
+        """Store and return the increase since the previous snapshot.
+
+        The first snapshot is only a baseline, unless the statistics began so recently that they belong to this hour.
+        """
         previous = self.last_snapshot(instance)
-        changes = snapshot.since(previous) if previous else {}
+        is_recent = snapshot.time - snapshot.reset_time <= HOUR
+        changes = snapshot.since(previous) if previous else dict(snapshot.statements if is_recent else {})
 
         def write() -> None:
             self._merge("statements", STATEMENT_STEPS, instance, snapshot.time, _nest(changes), _merge_statements)

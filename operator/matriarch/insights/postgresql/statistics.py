@@ -69,12 +69,15 @@ SELECT i.indexrelid::text, pg_stat_get_numscans(i.indexrelid) FROM pg_index i JO
 
 @asynccontextmanager
 async def transaction(connect: Connect, database: str, *, read_only: bool = True) -> AsyncIterator[Connection]:
-    """Open a connection with timeouts and a transaction that is never committed. Raise Unavailable on any failure."""
+    """Open a connection with timeouts and a transaction that is never committed. Raise Unavailable on any failure.
+
+    Without `read_only`, the server decides: a standby, or a database that defaults to read-only, stays read-only.
+    """
     try:
         async with asyncio.timeout(SESSION_SECONDS):
             connection = await connect(database)
             try:
-                await connection.execute(_BEGIN.format(mode="READ ONLY" if read_only else "READ WRITE"))
+                await connection.execute(_BEGIN.format(mode="READ ONLY" if read_only else ""))
                 yield connection
                 await connection.execute("ROLLBACK")
                 await connection.close()

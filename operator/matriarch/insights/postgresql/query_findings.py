@@ -1,0 +1,148 @@
+"""Findings about slow, regressed, repeated and unbounded queries. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from matriarch.common.insights import Finding, Severity, Value
+from matriarch.insights.history import Counters
+from matriarch.insights.postgresql.candidates import comparisons
+from matriarch.insights.postgresql.catalog import ForeignKey
+from matriarch.insights.postgresql.plans import Table
+from matriarch.insights.postgresql.statements import Statement, is_select, keywords
+from matriarch.insights.redact import is_query
+
+SLOW_MS = 100
+VERY_SLOW_MS = 1000
+VERY_SLOW_CALLS = 3
+REGRESSION_FACTOR = 2
+REGRESSION_MS = 5
+REGRESSION_CALLS = 20
+MANY_ROWS = 1000
+VERY_MANY_ROWS = 10_000
+MANY_ROWS_CALLS = 5
+LOOP_CALLS = 100
+LOOP_LENGTH = 5
+LOOP_TOLERANCE = 0.2
+UNRELATED_LOOP_TOLERANCE = 0.01
+
+
+def query_findings(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKey]) -> list[Finding]:
+    """Apply all rules to the statements of one database."""
+    queries = [statement for statement in statements if statement.recent.calls and is_query(statement.text)]
+    found = [rule(statement) for statement in queries for rule in (slow_query, regression, unbounded_result)]
+    return [*filter(None, found), *n_plus_one(queries, foreign_keys)]
+
+
+def slow_query(statement: Statement) -> Finding | None:
+    recent = statement.recent
+    if recent.mean_ms < SLOW_MS:
+        return None
+    return _finding(
+        "slow-query",
+        "warning" if recent.mean_ms >= VERY_SLOW_MS and recent.calls >= VERY_SLOW_CALLS else "info",
+        statement,
+        f"A query takes {recent.mean_ms:,.0f} ms on average",
+        "Apply the index advice for this query, if there is any. Otherwise start at the costliest step of its plan. "
+        "A slow query that reads few blocks is usually waiting for a lock.",
+    )
+
+
+def regression(statement: Statement) -> Finding | None:
+    recent, previous = statement.recent, statement.previous
+    if previous is None or min(recent.calls, previous.calls) < REGRESSION_CALLS:
+        return None
+    if recent.mean_ms < max(previous.mean_ms * REGRESSION_FACTOR, previous.mean_ms + REGRESSION_MS):
+        return None
+    # Load alone makes any query slower. More blocks show that the plan or the data has changed.
+    reads_more = _blocks_per_call(recent) >= max(_blocks_per_call(previous), 1) * REGRESSION_FACTOR
+    return _finding(
+        "query-regression",
+        "warning" if reads_more or recent.mean_ms >= VERY_SLOW_MS else "info",
+        statement,
+        f"A query slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
+        "It reads more blocks than before. Check whether a migration dropped an index, and run ANALYZE on its tables."
+        if reads_more
+        else "It reads about as many blocks as before. Check for lock waits, and for a lack of CPU or disk throughput.",
+        previousMeanMs=round(previous.mean_ms, 2),
+        previousBlocksPerCall=_blocks_per_call(previous),
+    )
+
+
+def unbounded_result(statement: Statement) -> Finding | None:
+    recent = statement.recent
+    if recent.rows_per_call < MANY_ROWS or recent.calls < MANY_ROWS_CALLS:
+        return None
+    if not is_select(statement.text) or keywords(statement.text) & {"limit", "fetch"}:
+        return None
+    return _finding(
+        "unbounded-result",
+        "warning" if recent.rows_per_call >= VERY_MANY_ROWS else "info",
+        statement,
+        f"A query without LIMIT returns {recent.rows_per_call:,.0f} rows per call",
+        "Read the rows in pages, with ORDER BY and LIMIT (in Prisma, `take` and `cursor`), or aggregate them in SQL.",
+    )
+
+
+def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKey]) -> Iterator[Finding]:
+    """Find the lookups that run once for each row of another query.
+
+    Statistics do not show the order of calls. A lookup that is merely frequent has no query whose rows match its calls.
+    """
+    selects = [statement for statement in statements if is_select(statement.text)]
+    lists = [statement for statement in selects if statement.recent.rows_per_call >= LOOP_LENGTH]
+    links = {pair for key in foreign_keys for pair in ((key.table, key.referenced), (key.referenced, key.table))}
+    for lookup in selects:
+        if lookup.recent.calls < LOOP_CALLS or not _is_lookup(lookup):
+            continue
+        matches = []
+        for parent in lists:
+            deviation = abs(lookup.recent.calls / parent.recent.rows - 1)
+            if parent is not lookup and deviation <= LOOP_TOLERANCE:
+                related = _are_related(parent, lookup, links)
+                if related or deviation <= UNRELATED_LOOP_TOLERANCE:
+                    matches.append((related, -deviation, parent))
+        if matches:
+            related, _, parent = max(matches, key=lambda match: match[:2])
+            length = lookup.recent.calls / parent.recent.calls
+            place = f" in {', '.join(sorted(map(str, lookup.plan.tables())))}" if lookup.plan else ""
+            yield _finding(
+                "n-plus-one",
+                "warning" if related else "info",
+                lookup,
+                f"A lookup{place} runs {length:,.0f} times per call of query {parent.id}",
+                "Fetch all rows of the loop at once, with a join or `= ANY (...)` (in Prisma, `include` or `in`).",
+                parentQueryId=parent.id,
+                parentCalls=parent.recent.calls,
+                parentRows=parent.recent.rows,
+                callsPerParentCall=round(length, 1),
+            )
+
+
+def _is_lookup(statement: Statement) -> bool:
+    if statement.plan is None:
+        return "where" in keywords(statement.text)
+    return any(one.operator == "=" and "$" in one.operand for one in comparisons(statement.plan))
+
+
+def _are_related(parent: Statement, lookup: Statement, links: set[tuple[Table, Table]]) -> bool:
+    if parent.plan is None or lookup.plan is None:
+        return False
+    return any(one == other or (one, other) in links for one in parent.plan.tables() for other in lookup.plan.tables())
+
+
+def _blocks_per_call(counters: Counters) -> float:
+    return round(counters.blocks / counters.calls, 1)
+
+
+def _finding(kind: str, severity: Severity, statement: Statement, title: str, fix: str, **more: Value) -> Finding:
+    recent = statement.recent
+    evidence = {
+        "calls": recent.calls,
+        "meanMs": round(recent.mean_ms, 2),
+        "totalMs": round(recent.total_ms),
+        "rowsPerCall": round(recent.rows_per_call, 1),
+        "blocksPerCall": _blocks_per_call(recent),
+        **more,
+    }
+    return Finding(kind, severity, statement.id, title, fix, evidence, **statement.reference())

@@ -1,0 +1,92 @@
+"""A statement of the workload, and the changes that make its normalized text valid SQL again. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.insights.history import Counters
+from matriarch.insights.postgresql.plans import Plan
+from matriarch.insights.redact import command, tokenize
+
+MAX_SHOWN_LENGTH = 4000
+
+_SESSION_COMMANDS = re.compile("begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate")
+_MONITORING = re.compile(
+    r"""\b(?:from|join)\s+(?:pg_catalog\.|information_schema\.|(?:\S+\.)?pg_(?:stat|class|index|database|namespace|
+        attribute|constraint|locks|settings|extension|proc|roles|replication|sequence|type|prepared|depend|ls_))
+      | \bpg_(?:is_in_recovery|has_role|database_size)\b | hypopg
+      | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting)\(
+      | ^DO\ LANGUAGE\ "plpgsql"\ """,
+    re.IGNORECASE | re.VERBOSE,
+)
+_TYPED_LITERAL = re.compile(
+    r"\b(interval|date|timestamptz|(?:timestamp|time)(?: with(?:out)? time zone)?|uuid|jsonb?|inet|numeric) (\$\d+)",
+    re.IGNORECASE,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    database: str
+    id: str
+    role: str
+    text: str
+    """Without literal values. It is empty if it is unknown."""
+    recent: Counters
+    """Within the report's window."""
+    day: Counters
+    previous: Counters | None = None
+    plan: Plan | None = None
+
+    @property
+    def shown_text(self) -> str | None:
+        return self.text[:MAX_SHOWN_LENGTH] + (" ..." if len(self.text) > MAX_SHOWN_LENGTH else "") or None
+
+    def reference(self) -> dict[str, Any]:
+        """Return the fields with which a Finding refers to this statement."""
+        plan = self.plan.render() if self.plan else None
+        return {"database": self.database, "query_id": self.id, "query": self.shown_text, "plan": plan}
+
+
+def is_workload(text: str) -> bool:
+    """Return False for session control, and for catalog queries such as those of Matriarch and other monitors."""
+    return not _SESSION_COMMANDS.fullmatch(command(text)) and not _MONITORING.search(text)
+
+
+def keywords(text: str) -> set[str]:
+    return {token.text.lower() for token in tokenize(text) if token.kind == "word"}
+
+
+def is_select(text: str) -> bool:
+    return command(text) in ("select", "with", "table") and not keywords(text) & {"into", "delete", "set"}
+
+
+def repair(text: str) -> str:
+    """Rewrite the places in which the grammar takes a literal but no parameter, such as `interval $1`."""
+    text = _TYPED_LITERAL.sub(r"\2::\1", text)
+    return re.sub(r"\b(extract ?\( ?)\$\d+( from)", r"\1epoch\2", text, flags=re.IGNORECASE)
+
+
+def with_observed_limit(text: str, rows_per_call: float) -> str:
+    """Fill in LIMIT and OFFSET, for each of which a generic plan would assume a tenth of all rows."""
+    parts = []
+    depth, previous = 0, ""
+    for kind, part in tokenize(text):
+        depth += (part == "(") - (part == ")")
+        if kind == "parameter" and previous == "offset":
+            parts.append("0")
+        elif kind == "parameter" and previous in ("limit", "first", "next") and depth == 0:
+            parts.append(str(max(1, round(rows_per_call))))
+        else:
+            parts.append(part)
+        previous = previous if kind == "space" else part.lower()
+    return "".join(parts)
+
+
+def with_values(text: str, values: Mapping[str, str]) -> str:
+    """Replace parameters such as `$1` with string literals."""
+    literals = {name: "'" + value.replace("'", "''") + "'" for name, value in values.items()}
+    return "".join(literals.get(token.text, token.text) for token in tokenize(text))

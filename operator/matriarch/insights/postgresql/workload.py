@@ -1,0 +1,114 @@
+"""Combine the history of all instances with the live statistics of this one into the workload of a report."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from matriarch.common.errors import Refused
+from matriarch.insights.history import (
+    DAY,
+    HOUR,
+    STATEMENT_STEPS,
+    Counters,
+    HistoryStore,
+    Key,
+    Snapshot,
+    StatementText,
+    add_counters,
+)
+from matriarch.insights.postgresql.server import Server
+from matriarch.insights.postgresql.statements import Statement, is_workload
+from matriarch.insights.postgresql.statistics import read_snapshot, read_texts
+from matriarch.insights.redact import redact
+
+if TYPE_CHECKING:
+    from matriarch.insights.postgresql.statistics import Connection
+
+WINDOW_SECONDS = HOUR
+BASELINE_SECONDS = 7 * DAY
+MIN_HISTORY_SECONDS = 600
+STATEMENTS_PER_RANKING = 150
+
+
+@dataclass(frozen=True, slots=True)
+class Workload:
+    window_seconds: float
+    total_ms: float
+    statements: list[Statement]
+    """Those with the most time in the window come first."""
+    notes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Stored:
+    baseline: Snapshot | None
+    first_time: float | None
+    recent: dict[Key, Counters]
+    recent_on_peers: dict[Key, Counters]
+    day: dict[Key, Counters]
+    previous: dict[Key, Counters]
+    texts: dict[Key, StatementText]
+
+
+async def read_workload(connection: Connection, server: Server, store: HistoryStore, now: float) -> Workload:
+    start = now - WINDOW_SECONDS
+    start -= start % min(STATEMENT_STEPS)
+    # The history comes first. Against a newer baseline, the live counters would look as if they had been reset.
+    stored = await asyncio.to_thread(_read_history, store, server.instance, start, now)
+    notes = [f"The history is not available: {store.error}."] if store.error else []
+    try:
+        snapshot = await read_snapshot(connection, server, now)
+    except Refused as error:
+        return Workload(0, 0, [], [*notes, str(error)])
+    if not await connection.fetchval("SELECT pg_has_role('pg_read_all_stats', 'USAGE')"):
+        notes.append("Only this role's own queries were analyzed. Grant it pg_monitor to include those of other roles.")
+
+    baseline, first_time = stored.baseline, stored.first_time or now
+    is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < start
+    if baseline is None or now - baseline.time > MIN_HISTORY_SECONDS or is_too_short:
+        add_counters(recent := stored.recent_on_peers, snapshot.statements)
+        day, previous, window = recent, {}, now - snapshot.reset_time
+        notes.append("There is no history yet. Queries count since the last statistics reset, without regressions.")
+    else:
+        recent, day, previous, window = stored.recent, stored.day, stored.previous, now - max(start, first_time)
+        latest = snapshot.since(baseline)
+        add_counters(recent, latest)
+        add_counters(day, latest)
+
+    rankings = (
+        sorted(recent, key=lambda key: -recent[key].total_ms),
+        sorted(recent, key=lambda key: -recent[key].calls),
+        sorted(day, key=lambda key: -day[key].total_ms),
+    )
+    keys = dict.fromkeys(key for ranking in rankings for key in ranking[:STATEMENTS_PER_RANKING])
+    texts = stored.texts | await read_texts(connection, server, keys)
+    total_ms = sum(counters.total_ms for counters in recent.values())
+    statements = []
+    for key in keys:
+        role, text = texts.get(key, ("", ""))
+        statement = Statement(
+            *key, role, redact(text), recent.get(key, Counters()), day.get(key, Counters()), previous.get(key)
+        )
+        if is_workload(statement.text):
+            statements.append(statement)
+        else:
+            total_ms -= statement.recent.total_ms
+    return Workload(max(window, 0), total_ms, sorted(statements, key=lambda one: -one.recent.total_ms), notes)
+
+
+def _read_history(store: HistoryStore, instance: str, start: float, now: float) -> _Stored:
+    for _ in range(3):  # The monitor may store a snapshot between these reads.
+        stored = _Stored(
+            store.last_snapshot(instance),
+            store.first_statement_time(instance),
+            store.statements(start),
+            store.statements(start, without_instance=instance),
+            store.statements(now - DAY),
+            store.statements(start - BASELINE_SECONDS, start),
+            store.texts(),
+        )
+        if store.last_snapshot(instance) == stored.baseline:
+            break
+    return stored
