@@ -24,7 +24,6 @@ TOPICS: tuple[str, ...] = get_args(Topic)
 SUBJECTS = ("report", *TOPICS)
 MAX_AGE = 10.0  # seconds
 TIMEOUT = 60  # seconds
-LOCK_TIMEOUT = 5.0  # seconds
 
 
 class Analyses:
@@ -63,11 +62,13 @@ def run_analysis(engine: Engine, subject: str) -> None:
     signal.alarm(TIMEOUT + 1)  # in case the monitor is killed meanwhile
     source = engine.source
     try:
-        with engine.reading(LOCK_TIMEOUT):
+        with engine.analyzing():
             result = asyncio.run(source.report() if subject == "report" else source.inspect(cast(Topic, subject)))
         output = json.dumps({"document": to_document(result)}).encode()
     except MatriarchError as error:
         output = _failure(error)
+    except OSError as error:
+        output = _failure(Unavailable(f"The database cannot be read: {error}."))
     sys.stdout.buffer.write(output)
 
 

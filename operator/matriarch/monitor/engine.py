@@ -17,8 +17,8 @@ class Engine(Protocol):
     async def collect(self) -> Metrics:
         """Return the engine's metrics. A database that cannot be read is reported by a metric, not by an error."""
 
-    def reading(self, timeout: float) -> AbstractContextManager[object]:
-        """Hold this while `source` reads the database. Raises Unavailable after blocking for `timeout` seconds."""
+    def analyzing(self) -> AbstractContextManager[object]:
+        """Hold this during a report or an inspection. Entering it can block briefly, and raise Unavailable."""
 
 
 def open_engine(settings: Settings) -> Engine:

@@ -40,10 +40,6 @@ async def serve(settings: Settings, engine: Engine) -> None:
     routes = Routes(settings, engine, history)
     plain, protected = HttpServer(routes.plain), HttpServer(routes.protected)
 
-    async def sample() -> None:
-        with engine.reading(0):
-            await engine.source.sample()
-
     async def reload_settings() -> None:
         settings.reload()
 
@@ -53,7 +49,7 @@ async def serve(settings: Settings, engine: Engine) -> None:
 
     await plain.listen(config.address, config.metrics_port)
     log.info("serving metrics and insights on port %d", config.metrics_port)
-    loops = [repeat("sample the database", sample, SAMPLE_INTERVAL)]
+    loops = [repeat("sample the database", engine.source.sample, SAMPLE_INTERVAL)]
     if settings.sqlite is None:
         certificates = Certificates(Path(config.tls_directory))
         loops += [

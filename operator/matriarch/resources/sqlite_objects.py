@@ -7,7 +7,8 @@ import hashlib
 import json
 
 from matriarch.decide.sqlite import report
-from matriarch.resources import litestream, names, sqlite
+from matriarch.postgres.monitoring import METRICS_PORT
+from matriarch.resources import litestream, monitoring, names, sqlite
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.claim import claim
 from matriarch.resources.job import claim_label, store_mounts, store_volumes
@@ -17,7 +18,7 @@ from matriarch.resources.pod import USER, container_resources, placement
 CONTAINER = "sqlite"
 IDENTIFIER = "matriarch.dev/system-identifier"
 """Annotation on the PVC. It names the folder of the backups, so a cluster that adopts the volume continues there."""
-_REQUESTS = {"cpu": "10m", "memory": "48Mi"}
+_REQUESTS = {"cpu": "10m", "memory": "64Mi"}
 _SIDECAR_REQUESTS = {"cpu": "10m", "memory": "96Mi"}
 _NAME_LABEL = {"app.kubernetes.io/name": "sqlite"}
 
@@ -122,12 +123,16 @@ def _add_sidecar(made: Object, b: Blueprint, sidecar: SidecarSettings) -> None:
 
 
 def _container(b: Blueprint) -> Object:
+    monitor = ["--monitor"] if monitoring.settings(b)["enabled"] else []
     return {
         "name": CONTAINER,
         "image": b.image,
         "imagePullPolicy": "IfNotPresent",
-        "command": ["python", "-m", "matriarch.engines.sqlite.pod", sqlite.DATABASE_PATH],
-        "ports": [{"name": "status", "containerPort": report.PORT, "protocol": "TCP"}],
+        "command": ["python", "-m", "matriarch.engines.sqlite.pod", sqlite.DATABASE_PATH, *monitor],
+        "ports": [
+            {"name": "status", "containerPort": report.PORT, "protocol": "TCP"},
+            {"name": "metrics", "containerPort": METRICS_PORT, "protocol": "TCP"},
+        ],
         "readinessProbe": {
             "httpGet": {"path": report.READY_PATH, "port": report.PORT},
             "periodSeconds": 2,

@@ -11,6 +11,7 @@ import logging
 import os
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -28,6 +29,7 @@ from matriarch.engines.sqlite.pod_volume import create_database
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL = 2.0  # seconds
+RESTART_DELAY = 5.0  # seconds
 
 
 class StatusServer(ThreadingHTTPServer):
@@ -63,10 +65,20 @@ class _Handler(BaseHTTPRequestHandler):
         """Log no requests: the probes alone would fill the log."""
 
 
+def _keep_monitor_running(path: Path) -> None:
+    """Run the process that exports metrics and insights. It is separate, so that it cannot affect the probe."""
+    command = ["nice", "-n", "10", sys.executable, "-m", "matriarch.monitor", "--sqlite", str(path)]
+    while True:
+        status = subprocess.run(command, stdin=subprocess.DEVNULL, check=False).returncode
+        log.warning("the monitor exited with status %s; restarting it", status)
+        time.sleep(RESTART_DELAY)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Watch the database file of a SQLite cluster.")
     parser.add_argument("path", type=Path)
     parser.add_argument("--create", action="store_true", help="create the database if its directory is missing")
+    parser.add_argument("--monitor", action="store_true", help="export metrics and insights")
     arguments = parser.parse_args()
     configure_logging(stream=sys.stderr)
     monitor = Monitor(arguments.path)
@@ -80,6 +92,8 @@ def main() -> None:
             sys.exit(1)
     server = StatusServer("")
     threading.Thread(target=server.serve_forever, daemon=True).start()
+    if arguments.monitor:
+        threading.Thread(target=_keep_monitor_running, args=(arguments.path,), daemon=True).start()
     log.info("watching %s", arguments.path)
     while True:
         server.report = monitor.poll()

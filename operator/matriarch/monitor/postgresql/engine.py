@@ -30,7 +30,7 @@ class PostgresEngine:
     async def collect(self) -> Metrics:
         return await self._exporter.collect()
 
-    def reading(self, timeout: float) -> contextlib.AbstractContextManager[object]:
+    def analyzing(self) -> contextlib.AbstractContextManager[object]:
         return contextlib.nullcontext()
 
     def _extra_metrics(self) -> ExtraMetrics:
