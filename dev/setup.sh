@@ -7,6 +7,8 @@
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
+#   dev/setup.sh chromium    Debian's Chromium and a font, for the dashboard's tests (as root)
+#   dev/setup.sh npm         Debian's npm, which installs axe-core for those tests (as root)
 #   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm, downloaded or compiled into the cache
 set -eu
 cd "$(dirname "$0")/.."
@@ -134,6 +136,8 @@ programs() {
 for step in "$@"; do
     case $step in
     packages | venv | docs | programs | peers | pgloader) "$step" ;;
+    chromium) apt_install chromium fonts-inter ;;
+    npm) apt_install npm ;;
     *) say "unknown step $step"; exit 2 ;;
     esac
 done

@@ -11,7 +11,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from matriarch.common.errors import MatriarchError
-from matriarch.web import handlers
+from matriarch.web import dashboard, handlers
 from matriarch.web.backend import Backend
 from matriarch.web.callers import bearer
 from matriarch.web.errors import error_response, problem
@@ -32,6 +32,7 @@ def application(backend_for: BackendFactory, *guards: Middleware) -> web.Applica
     """Build the application. `guards` see every request first, and raise MatriarchError to reject it."""
     app = web.Application(client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards])
     app.router.add_get(LIVENESS, _alive)
+    dashboard.add_routes(app)
     limiter = Limiter()
     for route in ROUTES:
         add = app.router.add_get if route.method == "GET" else app.router.add_post

@@ -1,0 +1,182 @@
+"""Take the manual's screenshots of the dashboard, from a real cluster under load.
+
+    python -m dev.screenshots [--name KUBERNETES] [--output FOLDER] [--all]
+
+The run takes about six minutes. It installs the operator on a local Kubernetes, loads CodePal with two of its indexes
+dropped, and runs a workload. It then backs up, runs a drill, and switches over, partly through the dashboard itself.
+The namespace `codepal-prod` is replaced, and deleted at the end.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import random
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import asyncpg
+from playwright.async_api import Page, expect
+
+from bench.client import Resolver
+from dev import cluster, install
+from dev.browser import chromium
+from dev.codepal import data, schema
+from dev.host import PROJECT, DevError, say
+from dev.kubectl import Kubectl, wait
+from dev.ownership import own_namespace
+from dev.product import Cluster, one_shot, resource, s3_store
+
+NAMESPACE = "codepal-prod"
+BUCKET = "screenshots"
+LOAD_SECONDS = 180
+PAGES = ("overview", "findings", "queries", "backups", "migrations", "events")
+PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light", "backups": "dark"}
+
+# Each statement has a weight, and takes the ID of a user or of a project.
+WORKLOAD = (
+    (30, "User", 'SELECT "id", "name", "email", "role" FROM "User" WHERE "id" = $1'),
+    (15, "User", 'SELECT "id", "name", "status" FROM "Project" WHERE "ownerId" = $1 ORDER BY "updatedAt" DESC LIMIT 20'),
+    (10, "Project", 'SELECT "userId", "role" FROM "ProjectMember" WHERE "projectId" = $1'),
+    (8, "Project", 'UPDATE "Project" SET "updatedAt" = now() WHERE "id" = $1'),
+    (5, "User", 'UPDATE "User" SET "updatedAt" = now() WHERE "id" = $1'),
+    (1, "Project", 'SELECT "id", "path", "size" FROM "ProjectFile" WHERE "projectId" = $1 ORDER BY "path"'),
+)  # fmt: skip
+
+
+@contextlib.contextmanager
+def sample_cluster(ground: cluster.Ground) -> Iterator[Cluster]:
+    """Create the cluster `orders` with CodePal's rows, a backup schedule and a Migration."""
+    kubectl, s3 = Kubectl(ground.kubeconfig), ground.s3()
+    install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+    say("creating the cluster")
+    own_namespace(kubectl, NAMESPACE, empty=True)
+    try:
+        s3.make_bucket(BUCKET)
+        keys = {"ACCESS_KEY_ID": s3.access_key, "SECRET_ACCESS_KEY": s3.secret_key}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
+        kubectl.apply(secret, namespace=NAMESPACE)
+        orders = Cluster(kubectl, NAMESPACE, "orders")
+        orders.apply(backup={"stores": [s3_store("offsite", BUCKET, s3.endpoint, "s3", prefix=f"{time.time():.0f}")]})
+        orders.wait_ready(timeout=240)
+        say("loading CodePal")
+        orders.database().run(load_codepal, timeout=180)
+        nightly = {"cluster": "orders", "cron": "0 2 * * *", "method": "physical"}
+        files = {f"{file.name}.sql": file.sql for file in schema.migrations()}
+        kubectl.apply(
+            resource("BackupSchedule", "nightly", nightly),
+            {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "codepal"}, "data": files},
+            resource("Migration", "codepal", {"cluster": "orders", "source": {"configMap": {"name": "codepal"}}}),
+            namespace=NAMESPACE,
+        )
+        yield orders
+    finally:
+        kubectl.run("delete", "namespace", NAMESPACE, "--wait=false")
+
+
+async def load_codepal(connection: asyncpg.Connection[asyncpg.Record]) -> None:
+    await schema.deploy(connection)
+    await data.load(connection, 1, data.Scale(0.4))
+    await connection.execute('DROP INDEX "idx_project_file_project", "idx_project_file_path"; ANALYZE')
+
+
+async def run_client(uri: str) -> None:
+    """Send the workload until cancelled, and reconnect after a switchover."""
+    while True:
+        with contextlib.suppress(asyncpg.PostgresError, asyncpg.InterfaceError, OSError):
+            connection = await asyncpg.connect(uri, timeout=5)
+            try:
+                ids = {
+                    name: await connection.fetch(f'SELECT "id" FROM "{name}" LIMIT 500') for name in ("User", "Project")
+                }
+                while True:
+                    ((_, table, sql),) = random.choices(WORKLOAD, [weight for weight, _, _ in WORKLOAD])
+                    await connection.fetch(sql, random.choice(ids[table])["id"])
+                    await asyncio.sleep(0.02)
+            finally:
+                connection.terminate()
+        await asyncio.sleep(0.5)
+
+
+def back_up_and_start_drill(kubectl: Kubectl) -> None:
+    say("physical backup")
+    backup = resource("Backup", "orders-base", {"cluster": "orders", "method": "physical"})
+    backup["metadata"]["labels"] = {"matriarch.dev/schedule": "nightly"}
+    one_shot(kubectl, backup, NAMESPACE, timeout=180)
+    kubectl.run("annotate", "backupschedule", "nightly", "matriarch.dev/drill=1", "-n", NAMESPACE)
+
+
+def wait_for_drill(kubectl: Kubectl) -> None:
+    wait("the drill", lambda: kubectl.need("bks", "nightly", NAMESPACE)["status"].get("lastDrill"), timeout=180, poll=2)
+
+
+def create_token(kubectl: Kubectl) -> str:
+    kubectl.run("create", "serviceaccount", "oncall", "-n", NAMESPACE)
+    account = f"--serviceaccount={NAMESPACE}:oncall"
+    kubectl.run("create", "rolebinding", "oncall", "--clusterrole=admin", account, "-n", NAMESPACE)
+    return kubectl.run("create", "token", "oncall", "-n", NAMESPACE).strip()
+
+
+async def run_action(page: Page, name: str, confirm: str) -> None:
+    say(f"{name} in the dashboard")
+    await page.get_by_role("button", name=name).click()
+    dialog = page.get_by_role("dialog")
+    await dialog.get_by_role("button", name=confirm).click()
+    await expect(dialog.locator(".notice.good")).to_be_visible(timeout=120_000)
+    await dialog.get_by_role("button", name="Close").click()
+
+
+async def capture(page: Page, output: Path, *, everything: bool) -> None:
+    for name in PAGES if everything else PUBLISHED:
+        await page.get_by_role("navigation", name="Pages").get_by_role("link", name=name).click()
+        await expect(page.locator("h1")).to_contain_text(name)
+        await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
+        if name == "queries":
+            await page.locator(".query-link").first.click()
+        await page.mouse.move(0, 0)
+        await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
+        await page.screenshot(path=output / f"dashboard-{name}.png")
+        say(f"saved dashboard-{name}.png")
+
+
+async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> None:
+    address = orders.kubectl.need("service", "matriarch-web", install.NAMESPACE)["spec"]["clusterIP"]
+    load_ends = time.monotonic() + LOAD_SECONDS
+    async with chromium() as browser, asyncio.TaskGroup() as tasks:
+        clients = [tasks.create_task(run_client(uri)) for _ in range(6)]
+        # The certificate is the one that the API generated for itself, for its Service's name.
+        page = await browser.new_page(viewport={"width": 1440, "height": 1000}, ignore_https_errors=True)
+        await page.goto(f"https://{address}/#/clusters/{NAMESPACE}/orders/overview?range=15m")
+        await page.get_by_label("Token").fill(create_token(orders.kubectl))
+        await page.get_by_role("button", name="Sign in").click()
+        await asyncio.to_thread(back_up_and_start_drill, orders.kubectl)
+        await run_action(page, "Back up", "Start backup")
+        await run_action(page, "Switch over", "Switch over")
+        await asyncio.to_thread(wait_for_drill, orders.kubectl)
+        await asyncio.to_thread(orders.wait_ready)
+        await asyncio.sleep(max(30, load_ends - time.monotonic()))
+        await capture(page, output, everything=everything)
+        for client in clients:
+            client.cancel()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--name", default="dev", help="the local Kubernetes, which stays up (default: dev)")
+    parser.add_argument("--output", type=Path, default=PROJECT / "docs" / "images")
+    parser.add_argument("--all", action="store_true", help="also the pages that the manual does not show")
+    args = parser.parse_args()
+    try:
+        with sample_cluster(cluster.up(args.name)) as orders:
+            database = orders.database()
+            with asyncio.Runner(loop_factory=lambda: Resolver(database.names)) as runner:
+                runner.run(tour(orders, database.uri, args.output, everything=args.all))
+    except DevError as error:
+        sys.exit(f"screenshots: {error}")
+
+
+if __name__ == "__main__":
+    main()

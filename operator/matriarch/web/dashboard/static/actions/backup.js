@@ -1,0 +1,34 @@
+// Take a backup now.
+
+import * as api from "../api.js";
+import { h } from "../core/dom.js";
+import * as format from "../core/format.js";
+
+export const backUp = {
+  label: "Back up",
+  icon: "backups",
+  permission: "backup",
+  requirement: ({ cluster }) => `It needs the permission to create backups in namespace ${cluster.namespace}.`,
+
+  form: ({ overview, session }) => ({
+    confirm: "Start backup",
+    fields: [
+      h("p", "This takes a backup now. The database stays available."),
+      overview.summary.engine === "postgresql" &&
+        session.mode !== "local" &&
+        h(
+          "label.field",
+          "Method",
+          h(
+            "select",
+            { name: "method" },
+            h("option", { value: "logical" }, "Logical: SQL, portable between versions"),
+            h("option", { value: "physical" }, "Physical: data files, for point-in-time recovery"),
+          ),
+        ),
+    ],
+  }),
+
+  start: ({ cluster }, { method }) => api.startBackupOrRestore(cluster, { action: "create", method }),
+  success: ({ backupId, storedBytes }) => `${backupId} is stored (${format.bytes(storedBytes)}).`,
+};

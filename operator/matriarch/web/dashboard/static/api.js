@@ -1,0 +1,26 @@
+// The routes of the REST API that the dashboard uses, and how often it polls each.
+
+import { request } from "./core/http.js";
+import { poll } from "./core/poll.js";
+import { queryString } from "./core/router.js";
+
+const BACKUP_LIMIT = 50;
+
+const clusterPath = (path, { namespace, name }, params) =>
+  `/api/database/${path}${queryString({ namespace, cluster: name, ...params })}`;
+
+export const session = () => poll("/api/session", 60_000);
+export const fleet = (namespace) => poll(`/api/clusters${queryString({ namespace })}`, 1000);
+export const overview = (cluster) => poll(clusterPath("overview", cluster), 1000);
+export const permissions = (cluster) => poll(clusterPath("permissions", cluster), 60_000);
+export const metrics = (cluster, seconds) => poll(clusterPath("metrics", cluster, { seconds }), seconds > 3600 ? 60_000 : 10_000);
+export const insights = (cluster) => poll(clusterPath("insights", cluster), 15_000);
+export const backups = (cluster) => poll(clusterPath("backup", cluster, { action: "list", limit: BACKUP_LIMIT }), 5000);
+export const backupHealth = (cluster) => poll(clusterPath("backup", cluster, { action: "health" }), 15_000);
+export const recovery = (cluster) => poll(clusterPath("recovery", cluster), 5000);
+export const migrations = (cluster) => poll(clusterPath("migrations/status", cluster), 5000);
+export const events = (cluster) => poll(clusterPath("events", cluster), 5000);
+export const operation = ({ watch }) => poll(watch, 1000);
+
+export const promote = (cluster, nodeId) => request(clusterPath("replication/promote", cluster), { nodeId });
+export const startBackupOrRestore = (cluster, body) => request(clusterPath("backup", cluster), body);

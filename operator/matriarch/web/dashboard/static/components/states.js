@@ -1,0 +1,26 @@
+// What a page shows instead of data: while it loads, if there is none, and if it is forbidden or unavailable.
+
+import { h } from "../core/dom.js";
+import { refreshAll } from "../core/poll.js";
+import { icon } from "./icons.js";
+
+export function emptyState(iconName, title, ...content) {
+  return h("div.empty", { key: title }, icon(iconName), h("p.empty-title", title), content.map((part) => h("div", part)));
+}
+
+/** Draw a polled resource with `view(data)`, or else show why it has no data. `subject` names it, as in "backups". */
+export function withData(resource, subject, view) {
+  if (resource.data) return view(resource.data);
+  return h("div.card", { key: `no ${subject}` }, resource.error ? errorState(resource.error, subject) : loading(subject));
+}
+
+export function loading(subject) {
+  return h("div.skeleton", { role: "status", "aria-label": `Loading ${subject}` }, h("div"), h("div"), h("div"));
+}
+
+export function errorState({ status, message }, subject) {
+  if (status === 403) return emptyState("lock", `You do not have permission to see ${subject}`, message);
+  if (status === 404) return emptyState("info", "Not found", message);
+  const retry = h("button.button", { onclick: refreshAll }, "Retry now");
+  return emptyState("warning", `Could not load ${subject}`, message, retry);
+}

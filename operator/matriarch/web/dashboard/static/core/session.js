@@ -1,0 +1,31 @@
+// Keep the user's bearer token for the life of the tab, and the choice of theme beyond it.
+
+import { redraw } from "./redraw.js";
+
+// Browsers that block site data throw on any access to storage. The values then last until the page is reloaded.
+function stored(storageName, key) {
+  let value = null;
+  try {
+    value = window[storageName].getItem(key);
+  } catch {}
+  return {
+    get: () => value,
+    set(newValue) {
+      value = newValue;
+      try {
+        if (value == null) window[storageName].removeItem(key);
+        else window[storageName].setItem(key, value);
+      } catch {}
+      redraw();
+    },
+  };
+}
+
+export const token = stored("sessionStorage", "matriarch.token");
+export const theme = stored("localStorage", "matriarch.theme");
+
+/** Extract a token from pasted text, which may have quotes, a "Bearer" prefix or a terminal's line breaks. */
+export function parseToken(text) {
+  const candidate = text.replace(/^["'\s]*(authorization:\s*)?(bearer\s+)?/i, "").replace(/["'\s]/g, "");
+  return /^[\w.~+/-]+=*$/.test(candidate) ? candidate : null;
+}

@@ -1,0 +1,101 @@
+// One cluster at a glance: its problems, key figures, topology, worst findings and charts.
+
+import * as api from "../api.js";
+import { badge, card, notice, stats, table, time } from "../components/basics.js";
+import { findingSummary } from "../components/finding.js";
+import { icon } from "../components/icons.js";
+import { metricsSection, selectedRange } from "../components/metrics.js";
+import { emptyState, errorState, loading } from "../components/states.js";
+import { topology } from "../components/topology.js";
+import { h } from "../core/dom.js";
+import * as format from "../core/format.js";
+import { clusterLink } from "../core/router.js";
+
+const SHOWN_FINDINGS = 3;
+const MODES = { quorum: "Synchronous quorum", async: "Asynchronous", alone: "Single instance", follow: "Replica cluster" };
+const URGENT = ["PossibleLoss", "Stalled", "Restoring"]; // conditions that matter even while the cluster is healthy
+const CONDITION_COLUMNS = [
+  { title: "Condition", class: "nowrap", cell: (c) => c.type },
+  { title: "Status", cell: (c) => badge(c.problem ? "warning" : "neutral", [c.status, c.problem && ": review"]) },
+  { title: "Reason", class: "wide", cell: (c) => [c.reason, h("div.muted", c.message)] },
+  { title: "Changed", class: "numeric", cell: (c) => time(c.since) },
+];
+
+export function overviewPage({ cluster, overview, params }) {
+  const { summary, replication } = overview;
+  const history = api.metrics(cluster, selectedRange(params));
+  const names = replication.nodes.map(({ name }) => name).sort();
+  const failover = replication.lastFailoverAt && [" · last failover ", time(replication.lastFailoverAt)];
+  return [
+    problems(overview),
+    keyFigures(overview, history.data),
+    h(
+      "div.overview-columns",
+      card("Topology", h("span.muted", MODES[replication.mode], failover), topology(summary, replication, names)),
+      worstFindings(cluster),
+    ),
+    metricsSection(history, params, names),
+    overview.conditions.length > 0 && conditionList(overview.conditions),
+  ];
+}
+
+function problems({ summary, conditions, replication: { switchover } }) {
+  const urgent = conditions.filter(({ type, problem, message }) => problem && URGENT.includes(type) && message !== summary.message);
+  return [
+    summary.health !== "healthy" &&
+      notice(summary.health === "unavailable" ? "critical" : "warning", `${format.words(summary.health)}.`, summary.message),
+    urgent.map(({ type, message }) => notice("warning", `${format.words(type)}.`, message)),
+    switchover?.state === "running" && notice("info", `Switching over to ${switchover.to}.`, switchover.message),
+  ];
+}
+
+function conditionList(conditions) {
+  const rows = conditions.toSorted((a, b) => b.problem - a.problem);
+  const count = rows.filter(({ problem }) => problem).length;
+  const summary = [h("div", h("h2", "Conditions")), count > 0 && badge("warning", `${count} to review`), icon("chevron")];
+  return h(
+    "details.card",
+    h("summary.summary-line", summary),
+    table({ label: "Conditions", columns: CONDITION_COLUMNS, rows, key: ({ type }) => type }),
+  );
+}
+
+// Figures come only from recent samples. An old value would pass for a current one.
+function keyFigures({ summary, replication, storage }, history) {
+  const recent = history?.points.filter((point) => Date.now() / 1000 - point.time < 3 * history.stepSeconds + 60) ?? [];
+  const primary = recent.findLast((point) => point.instance === summary.primary) ?? recent.at(-1) ?? {};
+  const volumeBytes = primary.volumeBytes ?? storage.volumeBytes;
+  const freeBytes = primary.volumeUsedBytes == null ? storage.freeBytes : volumeBytes - primary.volumeUsedBytes;
+  const isPostgres = summary.engine === "postgresql";
+  return stats([
+    isPostgres && { label: "Throughput", value: format.number(primary.transactionsPerSecond), detail: "transactions/s on primary" },
+    isPostgres && {
+      label: "Connections",
+      value: format.number(primary.connections),
+      detail: primary.maxConnections ? `of ${format.number(primary.maxConnections)} on primary` : "on primary",
+      tone: primary.connections > 0.8 * primary.maxConnections && "warning",
+    },
+    replication.nodes.length > 1 && { label: "Replication lag", value: format.seconds(summary.maxLagSeconds), detail: "slowest replica" },
+    {
+      label: "Database size",
+      value: format.bytes(primary.databaseBytes ?? storage.databaseBytes),
+      detail: freeBytes != null && `${format.bytes(freeBytes)} free`,
+    },
+    {
+      label: "Last backup",
+      value: summary.lastBackupAt ? time(summary.lastBackupAt) : "Never",
+      detail: summary.backupsHealthy != null && (summary.backupsHealthy ? "backups are healthy" : "backups need attention"),
+      tone: (summary.backupsHealthy === false || !summary.lastBackupAt) && "warning",
+    },
+  ]);
+}
+
+function worstFindings(cluster) {
+  const { data, error } = api.insights(cluster);
+  const findings = data?.findings ?? [];
+  const all = findings.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, `View all ${findings.length}`);
+  const items = findings.slice(0, SHOWN_FINDINGS).map((finding) => findingSummary(cluster, finding));
+  if (!data) return card("Findings", null, error ? errorState(error, "findings") : loading("findings"));
+  const incomplete = data.notes.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, "Some checks did not run");
+  return card("Findings", all, items.length ? h("ul.list", items) : emptyState("good", "No findings", incomplete));
+}

@@ -1,0 +1,26 @@
+"""A real Chromium, and the fixtures of the real API server and the real PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+from playwright.async_api import Browser, expect
+
+from dev.browser import chromium
+from dev.host import DevError
+from tests.apiserver.conftest import api_server, definitions, kubectl, world
+from tests.postgres.conftest import box, pg_rootfs, pg_template
+
+__all__ = ["api_server", "box", "definitions", "kubectl", "pg_rootfs", "pg_template", "world"]
+
+expect.set_options(timeout=30_000)
+
+
+@pytest.fixture
+async def browser() -> AsyncIterator[Browser]:
+    try:
+        async with chromium() as running:
+            yield running
+    except DevError as error:
+        pytest.fail(f"no Chromium to test with: {error}", pytrace=False)

@@ -1,0 +1,368 @@
+"""The dashboard of the real web process, against a real API server with RBAC and real tokens.
+
+There are no nodes. The real controller handles Backups and Restores, and the tests write what agents and Jobs report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from playwright.async_api import Browser, Route, expect
+
+from dev.kubectl import wait
+from matriarch.common.reasons import Reason
+from matriarch.kube.client import Object
+from tests.apiserver import sqlite_world
+from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
+from tests.apiserver.test_backup_restores import restored, source, verified
+from tests.apiserver.test_web import Replicas, web
+from tests.dashboard.tab import MARKUP, PAGES, Tab, open_tab
+
+__all__ = ["web"]
+
+KINDS = "databaseclusters,backups,backupschedules,restores,migrations,events"
+
+
+@pytest.fixture
+async def tab(browser: Browser, web: Replicas) -> AsyncIterator[Tab]:
+    async with open_tab(browser, f"https://localhost:{web.ports[0]}") as opened:
+        yield opened
+
+
+def token_for(world: World, name: str, verbs: str = "") -> str:
+    """Return the token of a new account that has these verbs in the namespace."""
+    kubectl, scope = world.kubectl, ("-n", world.namespace)
+    kubectl.run("create", "serviceaccount", name, *scope)
+    if verbs:
+        kubectl.run("create", "role", name, f"--verb={verbs}", f"--resource={KINDS}", *scope)
+        kubectl.run(
+            "create", "rolebinding", name, f"--role={name}", f"--serviceaccount={world.namespace}:{name}", *scope
+        )
+        check = ("auth", "can-i", "list", "backups", f"--as=system:serviceaccount:{world.namespace}:{name}", *scope)
+        wait("the permissions", lambda: "yes" in kubectl.run(*check), timeout=60)
+    return kubectl.run("create", "token", name, *scope).strip()
+
+
+def ago(**age: float) -> str:
+    return f"{datetime.now(UTC) - timedelta(**age):%Y-%m-%dT%H:%M:%SZ}"
+
+
+async def set_status(world: World, kind: str, name: str, **status: object) -> None:
+    await world.kube.patch(kind, world.namespace, name, {"status": status}, subresource="status")
+
+
+async def report_primary(world: World, primary: str, *, lost: str = "", **status: object) -> None:
+    """Write the status of `orders` with this primary. The instance `lost` is unreachable."""
+
+    def instance(name: str) -> Object:
+        if name == lost:
+            return {"name": name, "role": "none", "state": "unreachable", "ready": False, "message": MARKUP}
+        role = {"role": "primary"} if name == primary else {"role": "replica", "upstream": primary, "lagBytes": 0}
+        return {"name": name, "state": "running", "ready": True, "voter": True, "node": "worker", "timeline": 1, **role}
+
+    def condition(kind: str, holds: bool) -> Object:
+        message = "" if holds else f"{lost} is lost. {MARKUP}"
+        return {"type": kind, "status": str(holds), "reason": kind, "message": message, "lastTransitionTime": ago()}
+
+    await set_status(
+        world,
+        "DatabaseCluster",
+        "orders",
+        primary=primary,
+        postgresVersion="17.11",
+        readyInstances=2 if lost else 3,
+        systemIdentifier=SYSTEM,
+        leadership={"mode": "quorum"},
+        instanceStatuses=[instance(f"orders-{number}") for number in (1, 2, 3)],
+        conditions=[condition("Available", True), condition("ReplicasHealthy", not lost)],
+        **status,
+    )
+
+
+async def add_event(world: World, name: str, message: str, time: str) -> None:
+    subject = {"kind": "DatabaseCluster", "name": "orders", "namespace": world.namespace}
+    event = {
+        "involvedObject": subject,
+        "type": "Warning",
+        "reason": "Failover",
+        "message": message,
+        "lastTimestamp": time,
+    }
+    await world.kube.create({"kind": "Event", "metadata": {"name": name, "namespace": world.namespace}, **event})
+
+
+async def open_orders(tab: Tab, world: World, page: str = "overview", verbs: str = "get,list,create,patch") -> None:
+    await tab.sign_in(token_for(world, "user", verbs), f"/clusters/{world.namespace}/orders/{page}")
+
+
+async def only(world: World, kind: str) -> Object:
+    (found,) = await world.kube.list(kind, world.namespace)
+    return found
+
+
+async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, tab: Tab) -> None:
+    await source(world)
+    await sqlite_world.create(world)
+    await report_primary(world, "orders-1", lost="orders-3")
+    await add_event(world, "failover", MARKUP, ago())
+    await world.make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *"})
+    drill = {"result": "Passed", "reason": "Passed", "message": MARKUP, "finishedAt": ago(hours=2), "rtoSeconds": 95}
+    drill["startedAt"] = ago(hours=2, seconds=95)
+    await set_status(world, "BackupSchedule", "nightly", drills=[drill], nextRun=ago(hours=-5))
+    await world.make("Migration", "shop", {"cluster": "orders", "source": {"configMap": {"name": "shop"}}})
+    history = {"appliedCount": 7, "pendingCount": 1, "latest": "0007_orders", "pending": [MARKUP], "failed": ["0008_x"]}
+    await set_status(world, "Migration", "shop", history=history)
+
+    await tab.sign_in(token_for(world, "user", "get,list,create,patch"))
+    await expect(tab.card("Clusters").get_by_role("link")).to_have_text(["orders", "notes"])  # the degraded one first
+    await expect(tab.card("Clusters")).to_contain_text(MARKUP)
+    await tab.audit("fleet")
+    await tab.page.get_by_role("link", name="orders").click()
+    for name in PAGES:
+        await tab.open(name)
+        # No monitor runs here, so the pages that need one show their error state.
+        await expect(tab.page.locator("main")).to_contain_text(
+            "Retry now" if name in ("findings", "queries") else MARKUP
+        )
+        await tab.audit(name)
+    await tab.open("backups")
+    await expect(tab.card("Restore drills")).to_contain_text("1 min 35 s")
+
+    await tab.open("fleet")
+    await tab.page.get_by_label("Filter clusters").fill(" SQLite")
+    await expect(tab.card("Clusters").get_by_role("link")).to_have_text(["notes"])
+    await tab.page.get_by_role("link", name="notes").click()
+    await expect(tab.button("Back up")).to_be_visible()
+    await expect(tab.button("Switch over")).to_have_count(0)
+    await tab.loaded()
+    await tab.audit("sqlite")
+
+
+async def test_signing_in_and_out(world: World, tab: Tab) -> None:
+    await world.cluster()
+    page, urls = tab.page, list[str]()
+    page.on("request", lambda request: urls.append(request.url))
+    await page.goto(f"{tab.url}/#/clusters/{world.namespace}/orders/events")
+    await expect(page.get_by_label("Token")).to_be_focused()
+    await page.keyboard.type("expired\n")
+    await expect(page.get_by_role("alert")).to_be_visible()
+    await tab.audit("sign-in")
+
+    token = token_for(world, "user", "get,list")
+    await page.get_by_label("Token").fill(f" Bearer {token[:80]} {token[80:]} ")  # as copied from a narrow terminal
+    await page.keyboard.press("Enter")
+    await expect(page.locator("h1")).to_have_text("orders: events")
+    await page.reload()
+    await expect(page.locator(".sidebar")).to_contain_text(f"{world.namespace}/user")
+    assert not [url for url in [*urls, page.url] if token[-20:] in url]
+    assert await page.evaluate("[localStorage.length, document.cookie]") == [0, ""]
+
+    await tab.button("Sign out").click()
+    await expect(page.get_by_label("Token")).to_be_focused()
+    assert await page.evaluate("sessionStorage.length") == 0
+
+    await tab.sign_in(token)
+    world.kubectl.run("delete", "serviceaccount", "user", "-n", world.namespace)  # this revokes the token
+    await expect(page.get_by_role("alert")).to_be_visible()
+    await expect(page.get_by_role("link", name="orders")).to_have_count(0)
+
+
+async def test_permissions_are_the_users_own(world: World, tab: Tab) -> None:
+    await source(world)
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world, verbs="get,list")
+    for action in ("Back up", "Switch over", "Restore to a copy"):
+        await tab.button(action).click()
+        await expect(tab.dialog.locator(".notice.warning")).to_be_visible()
+        await expect(tab.dialog.get_by_role("button")).to_have_text(["Close"])
+        await tab.button("Close").click()
+
+    await tab.button("Sign out").click()
+    await tab.sign_in(token_for(world, "stranger"), f"/clusters/{world.namespace}/orders/overview")
+    await expect(tab.page.locator(".empty")).to_contain_text("stranger")  # the API server's own explanation
+    await expect(tab.page.locator(".instance")).to_have_count(0)
+    await tab.audit("forbidden")
+
+
+async def test_a_failover_shows_within_two_seconds(world: World, tab: Tab) -> None:
+    await world.cluster()
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world)
+    primary = tab.page.locator(".instance.primary strong")
+    await expect(primary).to_have_text("orders-1")
+    await report_primary(world, "orders-2", lost="orders-1")
+    started = time.monotonic()
+    while await primary.all_text_contents() != ["orders-2"]:  # `expect` retries too slowly for this measurement
+        assert time.monotonic() - started < 2
+        await asyncio.sleep(0.05)
+    await expect(tab.page.locator(".page-header .badge")).to_have_text("Degraded")
+
+
+async def test_an_update_keeps_focus_selection_and_scroll_position(world: World, tab: Tab) -> None:
+    await world.cluster()
+    for number in range(30):
+        await add_event(world, f"old-{number}", f"Event number {number}.", ago(minutes=number + 1))
+    await open_orders(tab, world, "events")
+    page = tab.page
+    await page.get_by_role("group", name="Events").focus()
+    row = page.get_by_role("row").filter(has_text="number 20.")
+    await row.evaluate("row => { row.scrollIntoView(); getSelection().selectAllChildren(row.cells[2]) }")
+    before = await row.bounding_box()
+
+    await add_event(world, "new", "The newest event.", ago())
+    await expect(page.get_by_role("row").nth(1)).to_contain_text("The newest event.")
+    await expect(page.get_by_role("group", name="Events")).to_be_focused()
+    assert "number 20." in await page.evaluate("String(getSelection())")
+    assert await row.bounding_box() == pytest.approx(before, abs=1)
+
+
+async def test_polling_pauses_when_hidden_and_backs_off(world: World, tab: Tab) -> None:
+    await world.cluster()
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world)
+    page, polls = tab.page, list[float]()
+    page.on("request", lambda request: polls.append(time.monotonic()) if "/overview" in request.url else None)
+    set_hidden = """hidden => {
+        Object.defineProperty(document, "hidden", {value: hidden, configurable: true});
+        document.dispatchEvent(new Event("visibilitychange"));
+    }"""  # a headless browser never hides a tab
+    await page.evaluate(set_hidden, True)
+    await asyncio.sleep(0.5)
+    polls.clear()
+    await asyncio.sleep(2.5)
+    assert polls == []
+
+    async def throttle(route: Route) -> None:
+        await route.fulfill(
+            status=429, headers={"Retry-After": "3"}, json={"reason": "TooManyRequests", "message": "Wait."}
+        )
+
+    await page.route(re.compile("/api/database/overview"), throttle)
+    await page.evaluate(set_hidden, False)
+    await expect(page.locator(".liveness")).to_have_text("Stale")
+    await expect(page.locator(".instance")).to_have_count(3)
+    await tab.audit("stale")
+    async with asyncio.timeout(30):
+        while len(polls) < 2:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+    await page.unroute_all(behavior="wait")
+    await expect(page.locator(".liveness")).to_have_text("Live")
+    assert polls[1] - polls[0] > 2.5  # Retry-After
+    assert polls[2] - polls[1] > 3.5  # doubled
+
+
+async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
+    await source(world)
+    await tab.sign_in(token_for(world, "user", "get,list,create"))
+    keyboard = tab.page.keyboard
+    await tab.tab_to(tab.page.get_by_role("link", name="orders"))
+    await keyboard.press("Enter")
+    await expect(tab.page.locator("h1")).to_be_focused()
+    await tab.tab_to(tab.button("Back up"))
+    await keyboard.press("Enter")
+    await tab.audit("backup-dialog")
+    await keyboard.press("Escape")
+    await expect(tab.button("Back up")).to_be_focused()
+    assert len(await world.kube.list("Backup", world.namespace)) == 1
+
+    for succeeds in (False, True):
+        before = {each["metadata"]["name"] for each in await world.kube.list("Backup", world.namespace)}
+        await keyboard.press("Enter")
+        await tab.tab_to(tab.button("Start backup"))
+        await keyboard.press("Enter")
+        await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
+        (name,) = {each["metadata"]["name"] for each in await world.kube.list("Backup", world.namespace)} - before
+        file = (await world.look("Backup", name))["status"]["backupName"]
+        (job,) = [each for each in await world.jobs("backup") if each["metadata"]["ownerReferences"][0]["name"] == name]
+        if succeeds:
+            await world.finish(job, backup_result(file))
+        else:
+            await world.refuse(job, failure("backup", Reason.STORE_REFUSED, MARKUP))
+        await world.look("Backup", name)
+        await expect(tab.dialog.locator(".good" if succeeds else ".critical")).to_contain_text(
+            file if succeeds else MARKUP
+        )
+        await expect(tab.button("Close")).to_be_focused()
+        await keyboard.press("Enter")
+        await expect(tab.button("Back up")).to_be_focused()
+
+
+async def test_switch_over(world: World, tab: Tab) -> None:
+    await world.cluster()
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world)
+    await tab.button("Switch over").click()
+    await expect(tab.dialog.get_by_role("option")).to_contain_text(["orders-2", "orders-3"])
+    await tab.dialog.get_by_label("New primary").select_option("orders-3")
+    await tab.audit("switchover-dialog")
+    await tab.button("Switch over").click()
+    await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
+
+    request = (await only(world, "DatabaseCluster"))["metadata"]["annotations"]["matriarch.dev/switchover"]
+    assert request.startswith("orders-3@")
+    await report_primary(
+        world, "orders-3", handled={"switchover": request}, switchover={"to": "orders-3", "state": "done"}
+    )
+    await expect(tab.dialog.locator(".notice.good")).to_contain_text("orders-3")
+    await expect(tab.page.locator(".instance.primary strong")).to_have_text("orders-3")
+
+
+async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: Tab) -> None:
+    await source(world)
+    await open_orders(tab, world, "backups")
+    await tab.button("Restore good to a copy").click()
+    for name in (" ", "orders", MARKUP):
+        await tab.dialog.get_by_label("Name of the copy").fill(name)
+        await expect(tab.dialog.get_by_role("alert")).to_have_count(0)
+        await tab.button("Start restore").click()
+        await expect(tab.dialog.get_by_role("alert")).to_be_visible()
+    assert await world.kube.list("Restore", world.namespace) == []
+    await tab.audit("restore-dialog")
+
+    await tab.dialog.get_by_label("Name of the copy").fill(" again ")
+    await tab.button("Start restore").dblclick()
+    await expect(tab.dialog.get_by_role("status")).to_be_visible()
+    restore = await only(world, "Restore")
+    assert restore["spec"] == {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
+    name = restore["metadata"]["name"]
+    await verified(world, name)
+    await expect(tab.dialog.get_by_role("listitem").filter(has_text="Verify")).to_contain_text("Done")
+    await tab.audit("restore-progress")
+    await world.serve("again")
+    await world.serve_authority("again")
+    file = (await world.look("Restore", name))["status"]["backupName"]
+    await world.finish(*await world.jobs("restore"), restored(file))
+    await world.look("Restore", name)
+    await tab.dialog.get_by_role("link", name="again").click()
+    await expect(tab.page.locator("h1")).to_have_text("again: overview")
+    await expect(tab.dialog).to_have_count(0)
+
+
+async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
+    await world.cluster()
+    await world.make("Backup", "base", {"cluster": "orders", "method": "physical"})
+    store = {"name": "offsite", "s3": {"bucket": "backups"}}
+    file = "backup-2026-03-01T02:00:00.000Z-abcdef2345.base"
+    await set_status(
+        world, "Backup", "base", phase="Complete", backupName=file, id="abcdef2345", store=store,
+        finishedAt="2026-03-01T02:00:09Z",
+    )  # fmt: skip
+    archive = {"store": "offsite", "lastStoredAt": "2026-03-03T05:00:09Z"}
+    await set_status(world, "DatabaseCluster", "orders", walArchive=archive)
+    await open_orders(tab, world, "backups")
+    await expect(tab.page.locator(".stats")).to_contain_text("2 d 3 h")
+    await tab.button("Restore to a copy").click()
+    await tab.dialog.get_by_label("Restore from").select_option("point in time")
+    await tab.dialog.get_by_label("Time (UTC)").fill("2026-03-02T14:05")
+    await tab.button("Start restore").click()
+    await expect(tab.dialog.get_by_role("status")).to_be_visible()
+    assert (await only(world, "Restore"))["spec"] == {
+        "source": {"backup": {"name": "base"}},
+        "target": {"cluster": "orders-copy"},
+        "recoveryTarget": {"time": "2026-03-02T14:05:00Z"},
+    }
