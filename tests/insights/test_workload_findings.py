@@ -161,6 +161,9 @@ async def test_advice_recovers_the_speed_of_codepals_indexes(pg: Postgres) -> No
     print("buffers and ms:", indexed, dropped, advised, [finding.subject for finding in advice])
     assert dropped[0] > 5 * indexed[0]
     assert indexed[0] / advised[0] >= 0.9
+    assert [finding.subject for finding in advice if "File" in finding.subject] == [
+        'public.ProjectFile ("projectId", path)'
+    ]
     assert len(advice) == 5
     assert found(await PostgresSource(pg.server()).report(), "missing-index") == []
 
@@ -173,9 +176,10 @@ async def test_advice_recovers_the_speed_of_codepals_indexes(pg: Postgres) -> No
         ("""SELECT * FROM {table} WHERE "Kind" = 3 AND "a ""b" = 7""", '"Kind", "a ""b"'),
         ("""SELECT * FROM {table} WHERE lower(email) = 'u7'""", "lower(email)"),
         ("""SELECT * FROM {table} WHERE at > timestamp '2020-01-21 19:00'""", "at"),
+        ("""SELECT sum(CASE WHEN "Kind" > 5 THEN 1 ELSE 0 END) FROM {table} WHERE email = 'U1'""", "email"),
         ("""UPDATE {table} SET at = now() - interval '1 day' WHERE email IN ('U1', 'U2')""", "email"),
     ],
-    ids=["order-by-limit", "nulls-last", "composite", "expression", "range", "update"],
+    ids=["order-by-limit", "nulls-last", "composite", "expression", "range", "untyped-parameters", "update"],
 )
 async def test_advice_for_shapes_of_queries(pg: Postgres, query: str, index: str) -> None:
     table = '''"My Schema"."it's; a ""Table"""'''
@@ -282,7 +286,7 @@ async def test_a_locked_table_does_not_hold_up_a_report(pg: Postgres) -> None:
         await connection.execute('LOCK "Project"')
         report = await PostgresSource(pg.server()).report()
     assert calls(report, OWNED_PROJECTS) == 1
-    assert any("LockNotAvailable" in note for note in report.notes)
+    assert any("locked" in note for note in report.notes)
     assert len(found(report, "duplicate-index")) == 3
 
 

@@ -47,6 +47,7 @@ _SIZED_TYPES = frozenset(
         "vector",
     }
 )
+_NUMBERED = ("subplan", "initplan")
 _ENDS_ORDERING = frozenset({"limit", "offset", "fetch", "having", "window", "union", "intersect", "except", "for", ";"})
 _ENDS_ITEM = _ENDS_ORDERING | {"", ",", ")", "asc", "desc", "nulls", "order"}
 
@@ -100,8 +101,11 @@ def _redact(sql: str, *, keep_syntax: bool, placeholder: str | None = None) -> s
             if parts and parts[-1] != " ":
                 parts.append(" ")
             continue
+        is_value = (
+            kind == "literal" and index not in kept and not (placeholder and previous in _NUMBERED and text.isdigit())
+        )
         # A password in double quotes is a mistake, but one that people make.
-        if (kind == "literal" and index not in kept) or (kind == "name" and previous == "password" and not keep_syntax):
+        if is_value or (kind == "name" and previous == "password" and not keep_syntax):
             gap = " " if parts and (parts[-1][-1].isalnum() or parts[-1][-1] in "_$") else ""
             parts.append(gap + (placeholder or f"${next(numbers)}"))
             if _is_ambiguous(text):

@@ -157,9 +157,10 @@ class _Experiment:
         self.indexes: dict[Candidate, HypotheticalIndex] = {}
         self._planner = planner
 
-    async def create(self, candidate: Candidate) -> None:
+    async def create(self, candidate: Candidate) -> bool:
         if index := await self._planner.create_index(candidate.target):
             self.indexes[candidate] = index
+        return index is not None
 
     async def drop(self, candidate: Candidate) -> None:
         await self._planner.drop_index(self.indexes.pop(candidate))
@@ -179,23 +180,16 @@ async def verified_advice(planner: Planner, probes: Sequence[Probe], ordered: Se
     for candidate in ordered:
         await experiment.create(candidate)
     outcomes = await experiment.evaluate(probes)
-    extensions: dict[Candidate, Candidate] = {}
     for candidate in list(experiment.indexes):
         await experiment.drop(candidate)
         without = await experiment.evaluate(probe for probe in probes if candidate in outcomes[probe].used)
         is_missed = any(_is_worse(outcome, outcomes[probe]) for probe, outcome in without.items())
         if is_missed and not any(map(candidate.is_prefix_of, experiment.indexes)):
             await experiment.create(candidate)
-            continue
-        for probe, outcome in without.items():
-            if outcome.cost >= 2 * outcomes[probe].cost:
-                extensions |= {used: candidate for used in outcome.used if used.is_prefix_of(candidate)}
-        outcomes |= without
-
-    # A column that does not justify an index of its own can still be worth adding to one that is needed anyway.
-    for prefix in extensions.keys() & experiment.indexes.keys():
-        await experiment.drop(prefix)
-        await experiment.create(extensions[prefix])
+        else:
+            outcomes |= without
+    for probe in probes:
+        await _widen(experiment, probe, outcomes[probe])
 
     outcomes = await experiment.evaluate(probes)
     helped = {probe: outcome for probe, outcome in outcomes.items() if is_worthwhile(probe.plan.cost, outcome.cost)}
@@ -205,6 +199,15 @@ async def verified_advice(planner: Planner, probes: Sequence[Probe], ordered: Se
         if gains:
             advice.append(Advice(candidate, gains, index.size_bytes))
     return advice
+
+
+async def _widen(experiment: _Experiment, probe: Probe, outcome: _Outcome) -> None:
+    """Add columns to an index that is needed anyway, if they halve the cost. They would not justify another index."""
+    for wider in candidates(probe.plan):
+        prefix = next((used for used in outcome.used if used in experiment.indexes and used.is_prefix_of(wider)), None)
+        if prefix and wider not in experiment.indexes and await experiment.create(wider):
+            cost = (await experiment.evaluate([probe]))[probe].cost
+            await experiment.drop(prefix if cost <= outcome.cost / 2 else wider)
 
 
 def _is_worse(outcome: _Outcome, earlier: _Outcome) -> bool:

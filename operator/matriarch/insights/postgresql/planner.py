@@ -18,6 +18,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.insights.postgresql.plans import Plan, Table, quote
 from matriarch.insights.postgresql.server import Server
+from matriarch.insights.postgresql.statements import with_integer_parameters
 from matriarch.insights.postgresql.statistics import extension_schema, savepoint, transaction
 from matriarch.postgres.monitoring import INSIGHTS_ROLE
 
@@ -26,15 +27,18 @@ if TYPE_CHECKING:
 
 # The extended protocol would demand values for the parameters, and asyncpg returns no rows through the simple one.
 # The loop opens a cursor, which PostgreSQL refuses for a text with several statements before it runs any of them.
+# The handler keeps failures out of the server's log and error rate.
 _EXPLAIN = """DO LANGUAGE "plpgsql" $$ DECLARE plan pg_catalog.text; BEGIN
     FOR plan IN EXECUTE pg_catalog.current_setting('matriarch_insights.statement') LOOP
         PERFORM pg_catalog.set_config('matriarch_insights.plan', plan, true);
     END LOOP;
+EXCEPTION WHEN OTHERS THEN
+    PERFORM pg_catalog.set_config('matriarch_insights.plan', SQLSTATE, true);
 END $$"""
 _PREPARE = """SELECT pg_catalog.set_config('matriarch_insights.statement', $1, true),
     pg_catalog.set_config('search_path', $2, true), pg_catalog.set_config('lock_timeout', '100ms', true)"""
 
-# The planner evaluates immutable and stable functions. One that a less privileged role wrote would run with our rights.
+# The planner evaluates immutable and stable functions. One that a role with fewer privileges wrote would run with ours.
 _FOREIGN_FUNCTION = f"""
 SELECT p.oid::regproc::text, o.rolname FROM pg_proc p JOIN pg_roles o ON o.oid = p.proowner
  WHERE p.provolatile <> 'v' AND NOT p.prosecdef AND NOT o.rolsuper AND NOT pg_is_other_temp_schema(p.pronamespace)
@@ -58,6 +62,13 @@ SELECT s.n_distinct, s.most_common_vals::text::text[], s.most_common_freqs, s.hi
   FROM pg_stats s JOIN pg_attribute a ON a.attrelid = to_regclass($1) AND a.attname = s.attname
   JOIN pg_type t ON t.oid = a.atttypid AND t.typtype IN ('b', 'e') AND t.typcategory <> 'A'
  WHERE s.schemaname = $2 AND s.tablename = $3 AND s.attname = $4 LIMIT 1"""
+
+_FAILURES = {
+    "42501": "the planning role needs the privileges on their tables",
+    "42P01": "a table does not exist, or is temporary",
+    "55P03": "a table is locked",
+    "57014": "timeout",
+}
 
 
 class Distribution(NamedTuple):
@@ -92,16 +103,28 @@ class Planner:
         if role not in self._search_paths:
             path = await self._connection.fetchval(_SEARCH_PATH, role)
             self._search_paths[role] = path.replace('"$user"', quote(role or "$user"))
+        for variant in dict.fromkeys((text, with_integer_parameters(text))):
+            output = await self._explain(variant, self._search_paths[role])
+            if output.startswith("["):
+                return next((Plan(entry["Plan"]) for entry in json.loads(output) if isinstance(entry, dict)), None)
+            self.failure = _FAILURES.get(output, f"SQLSTATE {output}")
+            if output in _FAILURES:
+                break
+        return None
+
+    async def _explain(self, text: str, search_path: str) -> str:
+        """Return the plan as JSON, or the SQLSTATE of the error."""
         try:
             async with savepoint(self._connection):
-                statement = f"EXPLAIN (GENERIC_PLAN, VERBOSE, FORMAT JSON) {text}"
-                await self._connection.execute(_PREPARE, statement, self._search_paths[role])
+                await self._connection.execute(
+                    _PREPARE, f"EXPLAIN (GENERIC_PLAN, VERBOSE, FORMAT JSON) {text}", search_path
+                )
                 await self._connection.execute(_EXPLAIN)
-                output = await self._connection.fetchval("SELECT pg_catalog.current_setting('matriarch_insights.plan')")
+                return str(
+                    await self._connection.fetchval("SELECT pg_catalog.current_setting('matriarch_insights.plan')")
+                )
         except asyncpg.PostgresError as error:
-            self.failure = type(error).__name__.removesuffix("Error")
-            return None
-        return next((Plan(entry["Plan"]) for entry in json.loads(output) if isinstance(entry, dict)), None)
+            return error.sqlstate or ""
 
     async def distribution(self, table: Table, column: str) -> Distribution | None:
         row = await self._connection.fetchrow(_DISTRIBUTION, table.sql, *table, column)
@@ -157,7 +180,7 @@ async def open_planner(
             raise Refused("generic plans need PostgreSQL 16 or later")
         if function := await connection.fetchrow(_FOREIGN_FUNCTION):
             message = (
-                f"planning could run the function {function[0]} with more rights than its owner {function[1]} has; "
+                f"planning could run the function {function[0]} with more privileges than its owner {function[1]} has; "
                 "connect as that role, or change the function's owner"
             )
             raise Refused(message)

@@ -117,14 +117,10 @@ class _Analysis:
                 plan = await planner.explain(repair(statement.text), statement.role)
                 failures.update([] if plan else [planner.failure])
             planned.append(replace(statement, plan=plan))
-        if failures:
-            causes = ", ".join(f"{cause}: {count}" for cause, count in failures.most_common())
-            fix = (
-                " Grant the tables' privileges to the role that plans them."
-                if "InsufficientPrivilege" in failures
-                else ""
-            )
-            self.notes.append(f"Some queries in {database} could not be planned ({causes}).{fix}")
+        if planner.out_of_time:
+            self.notes.append(f"There was no time to plan all queries in {database}.")
+        for cause, count in failures.most_common():
+            self.notes.append(f"{count} of the queries in {database} could not be planned: {cause}.")
         return planned
 
 

@@ -26,6 +26,9 @@ _TYPED_LITERAL = re.compile(
     r"\b(interval|date|timestamptz|(?:timestamp|time)(?: with(?:out)? time zone)?|uuid|jsonb?|inet|numeric) (\$\d+)",
     re.IGNORECASE,
 )
+_UNTYPED = re.compile(
+    r"(?:\b(?:then |else |generate_series\(|count\(|sum\()|\( ?select |\$\d+ ?[-+*/%] ?)\$\d+\b(?!::)", re.IGNORECASE
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,11 @@ def repair(text: str) -> str:
     """Rewrite the places in which the grammar takes a literal but no parameter, such as `interval $1`."""
     text = _TYPED_LITERAL.sub(r"\2::\1", text)
     return re.sub(r"\b(extract ?\( ?)\$\d+( from)", r"\1epoch\2", text, flags=re.IGNORECASE)
+
+
+def with_integer_parameters(text: str) -> str:
+    """Give a type to the parameters that probably were integers and that PostgreSQL cannot infer, as in `$1 + $2`."""
+    return _UNTYPED.sub(r"\g<0>::integer", text)
 
 
 def with_observed_limit(text: str, rows_per_call: float) -> str:
