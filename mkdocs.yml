@@ -75,6 +75,7 @@ nav:
       - troubleshooting.md
       - emergencies.md
       - alerts.md
+      - insights.md
   - Reference:
       - Resources: reference/api.md
       - Command line: reference/cli.md
