@@ -39,7 +39,7 @@ PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light", "backu
 # Each statement has a weight, and takes the ID of a user or of a project.
 WORKLOAD = (
     (30, "User", 'SELECT "id", "name", "email", "role" FROM "User" WHERE "id" = $1'),
-    (15, "User", 'SELECT "id", "name", "status" FROM "Project" WHERE "ownerId" = $1 ORDER BY "updatedAt" DESC LIMIT 20'),
+    (15, "User", 'SELECT "id", "name" FROM "Project" WHERE "ownerId" = $1 ORDER BY "updatedAt" DESC LIMIT 20'),
     (10, "Project", 'SELECT "userId", "role" FROM "ProjectMember" WHERE "projectId" = $1'),
     (8, "Project", 'UPDATE "Project" SET "updatedAt" = now() WHERE "id" = $1'),
     (5, "User", 'UPDATE "User" SET "updatedAt" = now() WHERE "id" = $1'),
