@@ -40,6 +40,7 @@ nav:
       - pooler.md
       - operations.md
       - storage.md
+      - monitoring.md
       - security.md
   - High availability:
       - failover.md
@@ -99,5 +100,6 @@ nav:
       - decisions/google-cloud-storage.md
       - decisions/migrations.md
       - decisions/rest-api.md
+      - decisions/monitoring.md
       - decisions/admission-policies.md
       - decisions/kubernetes-client.md

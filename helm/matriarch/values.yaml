@@ -60,6 +60,12 @@ podDisruptionBudget:
   # Applies only if there is more than one replica.
   enabled: true
 
+# PodMonitors for the controller, and for all instances and poolers. They need the Prometheus operator's CRDs.
+podMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects PodMonitors.
+  labels: {}
+
 # The REST API for backups and restores. It has no permissions of its own and forwards the caller's token to Kubernetes.
 web:
   enabled: true

@@ -1,6 +1,6 @@
 # NetworkPolicies for a namespace that denies ingress by default. They allow the traffic that the namespace's clusters
-# need, and their clients. They assume that the operator runs in matriarch-system. docs/install.md, "Network policies",
-# lists all connections, including egress.
+# need, and their clients. They assume that the operator runs in matriarch-system, and Prometheus in monitoring.
+# docs/install.md, "Network policies", lists all connections, including egress.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,6 +17,8 @@ spec:
               kubernetes.io/metadata.name: matriarch-system
       ports:
         - {port: 7443}
+        - {port: 9187}
+        - {port: 9188}
     - from: # other instances
         - podSelector:
             matchExpressions:
@@ -26,6 +28,18 @@ spec:
         - {port: 7443}
         - {port: 7432}
         - {port: 7431, protocol: UDP}
+    - from: # other instances, which copy the history of metrics
+        - podSelector:
+            matchExpressions:
+              - {key: matriarch.dev/cluster, operator: Exists}
+      ports:
+        - {port: 9188}
+    - from: # Prometheus
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring
+      ports:
+        - {port: 9187}
 ---
 # Allows clients, here every Pod in the namespace. Poolers and the backup and restore Jobs are also clients.
 apiVersion: networking.k8s.io/v1
@@ -58,3 +72,9 @@ spec:
       ports:
         - {port: 5432}
         - {port: 7443}
+    - from: # Prometheus
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring
+      ports:
+        - {port: 9187}

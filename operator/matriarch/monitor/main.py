@@ -17,6 +17,7 @@ from matriarch.insights.history import HistoryStore
 from matriarch.monitor.analysis import SUBJECTS, run_analysis
 from matriarch.monitor.engine import Engine, open_engine
 from matriarch.monitor.http import HttpServer
+from matriarch.monitor.memory import release_free_memory, share_one_heap
 from matriarch.monitor.peers import PeerHistory
 from matriarch.monitor.routes import Routes
 from matriarch.monitor.settings import Settings
@@ -29,12 +30,14 @@ log = logging.getLogger("matriarch.monitor")
 SAMPLE_INTERVAL = 10.0
 PEER_INTERVAL = 10.0
 FILE_INTERVAL = 2.0
+TRIM_INTERVAL = 4.0
 STEP_TIMEOUT = 120.0
 
 
 async def serve(settings: Settings, engine: Engine) -> None:
     """Run until the process is killed, which is safe at any point. Raises OSError if the plain port is in use."""
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2))  # each thread has its own heap
+    share_one_heap()
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2))
     config = settings.config
     history = HistoryStore(settings.history_path)
     routes = Routes(settings, engine, history)
@@ -49,7 +52,10 @@ async def serve(settings: Settings, engine: Engine) -> None:
 
     await plain.listen(config.address, config.metrics_port)
     log.info("serving metrics and insights on port %d", config.metrics_port)
-    loops = [repeat("sample the database", engine.source.sample, SAMPLE_INTERVAL)]
+    loops = [
+        repeat("sample the database", engine.source.sample, SAMPLE_INTERVAL),
+        repeat("release memory", release_free_memory, TRIM_INTERVAL),
+    ]
     if settings.sqlite is None:
         certificates = Certificates(Path(config.tls_directory))
         loops += [

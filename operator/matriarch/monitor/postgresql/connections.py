@@ -26,6 +26,7 @@ _SETTINGS = {
     "lock_timeout": "500ms",
     "idle_in_transaction_session_timeout": "30s",
     "idle_session_timeout": "60s",
+    "client_connection_check_interval": "1s",  # ends a statement that the monitor has abandoned
     "max_parallel_workers_per_gather": "0",
 }
 

@@ -120,9 +120,15 @@ class Exporter:
         try:
             yield
         except (*DATABASE_ERRORS, ValueError, OverflowError) as error:
-            message = "it took too long" if isinstance(error, TimeoutError) else safe_error_text(error)
+            message = _explain(error)
             if self._failures.get(step) != message:
                 log.warning("cannot export the metrics of %s: %s", step, message)
             self._failures[step] = message
         else:
             self._failures.pop(step, None)
+
+
+def _explain(error: Exception) -> str:
+    if isinstance(error, FileNotFoundError | ConnectionRefusedError):
+        return "PostgreSQL is not running"
+    return "it took too long" if isinstance(error, TimeoutError) else safe_error_text(error)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from collections.abc import Mapping
+from array import array
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from matriarch.common.exposition import Metrics
 from matriarch.monitor.postgresql.collectors import Collector
@@ -16,8 +18,10 @@ BUCKETS = (0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0
 
 _WORKLOAD = """{schema}.pg_stat_statements(false) s JOIN pg_roles r ON r.oid = userid JOIN pg_database d ON d.oid = dbid
     WHERE toplevel AND rolname NOT LIKE 'matriarch\\_%' """
-_TOTALS = f"""SELECT array_agg(hash_record_extended((userid, dbid, queryid, stats_since), 0)),
-                     array_agg(calls), array_agg(total_exec_time / 1000) FROM {_WORKLOAD}"""
+# A statement that was reset or evicted returns with a new key, because the key includes stats_since.
+_TOTALS = f"""SELECT array_agg(key ORDER BY key), array_agg(calls ORDER BY key), array_agg(seconds ORDER BY key)
+    FROM (SELECT hash_record_extended((userid, dbid, queryid, stats_since), 0) AS key, calls,
+                 total_exec_time / 1000 AS seconds FROM {_WORKLOAD}) statements"""
 _TOP = Collector(
     "pg_stat_statements",
     "One of the statements that took the most time",
@@ -29,6 +33,18 @@ _TOP = Collector(
 )
 
 
+class Totals(NamedTuple):
+    """The counters of all statements, sorted by key. Arrays take a tenth of the memory of a dictionary."""
+
+    keys: Sequence[int]
+    calls: Sequence[int]
+    seconds: Sequence[float]
+
+    def find(self, key: int) -> tuple[int, float]:
+        at = bisect.bisect_left(self.keys, key)
+        return (self.calls[at], self.seconds[at]) if at < len(self.keys) and self.keys[at] == key else (0, 0.0)
+
+
 class QueryLatency:
     """A histogram that never decreases, although PostgreSQL evicts and resets statements.
 
@@ -36,17 +52,17 @@ class QueryLatency:
     """
 
     def __init__(self) -> None:
-        self._previous: Mapping[int, tuple[int, float]] | None = None
+        self._previous: Totals | None = None
         self._calls = [0] * (len(BUCKETS) + 1)
         self._seconds = 0.0
 
-    def observe(self, totals: Mapping[int, tuple[int, float]]) -> None:
+    def observe(self, totals: Totals) -> None:
         """Count the increase of each statement's calls and seconds. The first observation is only the baseline."""
         previous, self._previous = self._previous, totals
         if previous is None:
             return
-        for key, (calls, seconds) in totals.items():
-            calls_before, seconds_before = previous.get(key, (0, 0.0))
+        for key, calls, seconds in zip(*totals, strict=True):
+            calls_before, seconds_before = previous.find(key)
             if calls > calls_before:
                 new_calls, new_seconds = calls - calls_before, max(0.0, seconds - seconds_before)
                 self._calls[bisect.bisect_left(BUCKETS, new_seconds / new_calls)] += new_calls
@@ -69,5 +85,5 @@ async def add_statements(metrics: Metrics, connection: Connection, latency: Quer
         return
     _TOP.add_rows(metrics, await connection.fetch(_TOP.sql.format(schema=schema)))
     ((keys, calls, seconds),) = await connection.fetch(_TOTALS.format(schema=schema))
-    latency.observe(dict(zip(keys or (), zip(calls or (), seconds or (), strict=True), strict=True)))
+    latency.observe(Totals(array("q", keys or ()), array("q", calls or ()), array("d", seconds or ())))
     latency.add_to(metrics)
