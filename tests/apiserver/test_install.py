@@ -24,8 +24,11 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.event_handlers import OWNED
 from matriarch.kube.kinds import KINDS
+from matriarch.resources import sqlite_objects
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.job import labels
+from matriarch.resources.pod import pod as instance_pod
+from matriarch.resources.pooler import pooler
 from matriarch.resources.rbac import access
 from tests.api_manifests import manifest
 
@@ -100,6 +103,29 @@ def test_the_podmonitor_finds_the_operators_pods_and_port(release: str) -> None:
         assert endpoint["port"] in {port["name"] for port in container["ports"]}
     # Without it `namespace` would be the operator's, and clusters of one name would be one.
     assert (endpoint["path"], endpoint["honorLabels"]) == ("/metrics", True)
+
+
+def test_the_podmonitors_select_the_instances_and_poolers() -> None:
+    plain = yaml.safe_load((PROJECT / "manifests/monitoring/podmonitor-databases.yaml").read_text())["spec"]
+    objects = _template("--set", "podMonitor.enabled=true", "--set", "podMonitor.labels.release=mine")
+    controller, databases = (o for o in objects if o["kind"] == "PodMonitor")
+    assert (controller["metadata"]["labels"]["release"], databases["spec"]) == ("mine", plain)
+
+    spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "pooler": {"mode": "rw"}}
+    cluster = DatabaseCluster.model_validate({"metadata": {"name": "a", "namespace": "b", "uid": "c"}, "spec": spec})
+    b = Blueprint(cluster, fill("a", cluster.spec), "image:1", pooler_image="image:1")
+    (deployment,) = (o for o in pooler(b) if o["kind"] == "Deployment")
+    (component,) = plain["selector"]["matchExpressions"]
+    for made in (
+        instance_pod(b, "a-1", "uid"),
+        deployment["spec"]["template"],
+        sqlite_objects.pod(b, create_database=True),
+    ):
+        found = made["metadata"]["labels"]
+        assert plain["selector"]["matchLabels"].items() <= found.items()
+        assert (found[component["key"]] in component["values"], found["app.kubernetes.io/instance"]) == (True, "a")
+        ports = {port["name"]: port["containerPort"] for port in made["spec"]["containers"][0]["ports"]}
+        assert ports[plain["podMetricsEndpoints"][0]["port"]] == 9187
 
 
 def test_helm_lint_is_strict_and_silent() -> None:
