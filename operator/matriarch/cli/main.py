@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from matriarch import __version__
-from matriarch.cli.commands import backup, import_settings, move, restore
+from matriarch.cli.commands import backup, doctor, import_settings, insights, inspect, move, restore
 from matriarch.cli.commands.keys import keys_app
 from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.options import Json, Namespace, wants_json
@@ -40,6 +40,9 @@ for _command in (
     restore.drill,
     restore.wal,
     move.move,
+    inspect.inspect,
+    insights.insights,
+    doctor.doctor,
     import_settings.import_settings,
 ):
     app.command()(_command)

@@ -10,13 +10,17 @@ from urllib.parse import urlencode
 import asyncpg
 
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.insights import Inspection, Topic
 from matriarch.engines.postgresql import server as postgresql
+from matriarch.insights.postgresql import inspections
 from matriarch.insights.postgresql.reader import ERRORS
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.source import Source
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.migrations.statements import quote
+
+INSPECTION_TIME_LIMIT = 3600.0  # seconds
 
 
 def open_source(url: str, history_path: str | os.PathLike[str] | None = None, *, queries: Sequence[str] = ()) -> Source:
@@ -29,9 +33,16 @@ def open_source(url: str, history_path: str | os.PathLike[str] | None = None, *,
     return PostgresSource(postgresql_server(url), history_path)
 
 
+async def inspect_database(url: str, topic: Topic) -> Inspection:
+    """Like `Source.inspect`, but with time to read a large database, because a user can interrupt the command."""
+    if is_sqlite_url(url):
+        return await SqliteSource(sqlite_path(url), time_limit=INSPECTION_TIME_LIMIT).inspect(topic)
+    return await inspections.inspect(postgresql_server(url), topic, INSPECTION_TIME_LIMIT)
+
+
 def postgresql_server(url: str) -> Server:
     """Return the server of `url`. Only the URL's database is analyzed, or all if it names none."""
-    target = postgresql.Server.from_url(url.strip().strip("\"'"))
+    target = postgresql.Server.from_url(url)
 
     async def connect(database: str) -> asyncpg.Connection[Any]:
         return await _connect(target, database)

@@ -64,7 +64,7 @@ def read_tables(connection: apsw.Connection) -> list[str]:
 
 def read_indexes(connection: apsw.Connection) -> list[Index]:
     return [
-        Index(name, table, _index_columns(connection, name), bool(unique), bool(partial))
+        Index(str(name), table, _index_columns(connection, str(name)), bool(unique), bool(partial))
         for table in read_tables(connection)
         for _, name, unique, _, partial in connection.execute(f"PRAGMA index_list({quote(table)})").fetchall()
     ]
@@ -124,5 +124,5 @@ def read_schema(connection: apsw.Connection) -> Schema:
         "SELECT sql FROM sqlite_schema WHERE type <> 'trigger' AND name NOT GLOB 'sqlite_*' ORDER BY type = 'index'"
     ).fetchall()
     analyzed = connection.table_exists("main", "sqlite_stat1")
-    statistics = connection.execute("SELECT tbl, idx, stat FROM sqlite_stat1").fetchall() if analyzed else []
+    statistics = connection.execute("SELECT tbl, idx, stat FROM sqlite_stat1") if analyzed else ()
     return Schema(tuple(str(sql) for (sql,) in statements), tuple(statistics))

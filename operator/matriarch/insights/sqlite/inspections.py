@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import apsw
 
@@ -46,12 +46,12 @@ def _inspect_connections(reader: Reader) -> Inspection:
         "SQLite has no server. These processes have the file open. Those of other users and containers are not "
         "visible, and none are outside Linux."
     )
-    rows = tuple(map(tuple, list_processes(reader.path)[:MAX_ROWS]))
+    rows = tuple(list_processes(reader.path)[:MAX_ROWS])
     return Inspection("connections", ("pid", "program", "state", "connections"), rows, notes=(note,))
 
 
 def _sizes(connection: apsw.Connection) -> dict[str, int]:
-    return dict(connection.execute("SELECT name, pgsize FROM dbstat WHERE aggregate = TRUE").fetchall())
+    return dict(connection.execute("SELECT name, pgsize FROM dbstat WHERE aggregate = TRUE"))
 
 
 def _inspect_tables(connection: apsw.Connection) -> Inspection:
@@ -79,7 +79,7 @@ def _omitted(items: Sequence[object], what: str) -> tuple[str, ...]:
 
 
 def _inspect_integrity(reader: Reader) -> Inspection:
-    def has_failed(rows: list[_Row]) -> bool:
+    def has_failed(rows: Iterable[_Row]) -> bool:
         return any(row[1] == "failed" for row in rows)
 
     rows: list[_Row] = []

@@ -1,0 +1,84 @@
+"""The `doctor` command."""
+
+from __future__ import annotations
+
+import difflib
+from pathlib import Path
+from typing import Annotated, get_args
+
+import typer
+
+from matriarch.cli import modes, terminal
+from matriarch.cli.commands.migrate import ToolName
+from matriarch.cli.commands.target import NO_DATABASE, Url, database_url
+from matriarch.cli.doctor.check import Area
+from matriarch.cli.options import Endpoint, Json, Name, Namespace, Store, wants_json
+
+AREAS: tuple[Area, ...] = get_args(Area)
+
+_STANDALONE_ONLY = {
+    name: f"--{name} does not apply to a cluster in Kubernetes, whose Backups and Migrations are checked."
+    for name in ("store", "endpoint", "migrations", "tool")
+}
+
+
+def doctor(
+    context: typer.Context,
+    area: Annotated[
+        str | None, typer.Argument(help="migrations, backups, replication or performance. Defaults to all of them.")
+    ] = None,
+    name: Name = None,
+    *,
+    url: Url = None,
+    store: Store = None,
+    endpoint: Endpoint = None,
+    migrations: Annotated[
+        Path | None, typer.Option(help="Directory of the migrations, if not prisma/migrations.")
+    ] = None,
+    tool: ToolName = "prisma",
+    namespace: Namespace = None,
+    output: Json = "text",
+) -> None:
+    """Diagnose migrations, backups, replication and performance, and show the next step for each problem.
+
+    Exits with 1 if a check fails.
+    """
+    from matriarch.cli import insights_output as out
+    from matriarch.common.documents import to_document
+
+    areas, name = _split_arguments(area, name, standalone=url is not None or store is not None)
+    as_json, url = wants_json(output), database_url(name, url, namespace)
+    if name is not None:
+        modes.refuse(context, _STANDALONE_ONLY)
+        from matriarch.cli.kubernetes.doctor import diagnose as diagnose_cluster
+
+        diagnosis = diagnose_cluster(name, namespace, areas)
+    else:
+        if areas == ("backups",) and store is None:
+            terminal.usage("No backups are given. Name a cluster, or add --store.")
+        if url is None and (store is None or "backups" not in areas):
+            terminal.usage(NO_DATABASE)
+        from matriarch.cli.standalone.doctor import Subject, diagnose
+
+        work = diagnose(Subject(url, store, endpoint, migrations, tool), areas)
+        diagnosis = terminal.run(work, line=lambda: "Running the checks", interrupted="nothing was changed")
+    checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
+    healthy = all(check["result"] != "fail" for check in checks)
+    if as_json:
+        out.show_document({"healthy": healthy, "checks": checks})
+    else:
+        terminal.show(out.format_diagnosis(diagnosis))
+    if not healthy:
+        raise SystemExit(terminal.Exit.DEGRADED)
+
+
+def _split_arguments(first: str | None, second: str | None, *, standalone: bool) -> tuple[tuple[Area, ...], str | None]:
+    """Return the areas and the cluster. Either argument may be missing, and they may come in either order."""
+    for word, other in ((first, second), (second, first)):
+        if chosen := tuple(area for area in AREAS if area == word):
+            return chosen, other
+    modes.refuse_url_as_name(first, "--url")
+    if first is not None and (second is not None or standalone):
+        similar = "".join(f" Did you mean {area}?" for area in difflib.get_close_matches(first, AREAS, 1))
+        terminal.usage(f"{first} is not an area. The areas are {', '.join(AREAS)}.{similar}")
+    return AREAS, first

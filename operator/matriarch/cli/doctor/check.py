@@ -1,0 +1,39 @@
+"""The result of one check."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+Area = Literal["migrations", "backups", "replication", "performance"]
+Result = Literal["pass", "warn", "fail", "skip"]
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    name: str
+    result: Result
+    detail: str
+    next_step: str | None = None
+
+
+class Problem(NamedTuple):
+    """An error or a condition that reports a fault."""
+
+    reason: str
+    message: str
+
+    @classmethod
+    def of(cls, error: Exception) -> Problem:
+        return cls(getattr(error, "reason", ""), str(error))
+
+
+def or_pass(name: str, checks: Iterable[Check], detail: str) -> list[Check]:
+    """Return the checks, or a passed one if there are none."""
+    return list(checks) or [Check(name, "pass", detail)]
+
+
+def listed(names: Iterable[str], limit: int = 5) -> str:
+    names = list(names)
+    return ", ".join(names[:limit]) + (f" and {len(names) - limit} more" if len(names) > limit else "")

@@ -1,0 +1,93 @@
+"""Diagnose migrations: connectivity, files, logs and the way back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from matriarch.cli.doctor.check import Check, Problem, listed, or_pass
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationHistory:
+    """The database's history, compared with the files."""
+
+    applied: int = 0
+    pending: tuple[str, ...] = ()
+    changed: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
+    failed: tuple[tuple[str, str], ...] = ()  # the name and the logged error
+    destructive: tuple[str, ...] = ()
+    invalid_indexes: tuple[str, ...] = ()
+    needs_baseline: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationFacts:
+    resource: str | None = None  # the Migration, in Kubernetes
+    connection: Problem | None = None
+    files: Problem | None = None
+    run: Problem | None = None  # why the Migration's latest run failed
+    job: str | None = None
+    history: MigrationHistory | None = None
+    backup: str | None = None  # the one to roll back to
+    backups_known: bool = True
+
+
+def check_migrations(facts: MigrationFacts) -> list[Check]:
+    connectivity = Check("connectivity", "pass", "The database is available.")
+    if facts.connection is not None:
+        step = "See `matriarch doctor replication NAME`." if facts.resource else "Check the URL and the server."
+        connectivity = Check("connectivity", "fail", facts.connection.message, step)
+    history = facts.history
+    files, logs = list(_file_checks(facts)), list(_log_checks(facts))
+    if history is None:
+        unknown = "The history was not compared with the files."
+        files, logs = files or [Check("files", "skip", unknown)], logs or [Check("logs", "skip", unknown)]
+    else:
+        files = or_pass("files", files, f"{history.applied} applied, and none is pending, changed or missing.")
+        logs = or_pass("logs", logs, "No migration has failed.")
+    return [connectivity, *files, *logs, _rollback_check(facts)]
+
+
+def _file_checks(facts: MigrationFacts) -> Iterator[Check]:
+    if facts.files is not None:
+        step = "Correct the Migration's spec.source." if facts.resource else "Correct the files or --migrations."
+        yield Check("files", "fail", facts.files.message, step)
+    history = facts.history or MigrationHistory()
+    if history.changed:
+        step = "Restore the original files, and put the change into a new migration."
+        yield Check("files", "fail", f"Changed after they were applied: {listed(history.changed)}.", step)
+    if history.needs_baseline and history.pending:
+        step = "Record each migration that it already contains with `matriarch migrate resolve --applied NAME`."
+        yield Check("files", "fail", "The database has tables, but no migration history.", step)
+    if history.missing:
+        step = "Restore the files, or check that this is the right release."
+        yield Check("files", "warn", f"Applied, but without a file: {listed(history.missing)}.", step)
+    if history.pending:
+        step = f"kubectl describe migration {facts.resource}" if facts.resource else "Run `matriarch migrate deploy`."
+        yield Check("files", "warn", f"Pending: {listed(history.pending)}.", step)
+
+
+def _log_checks(facts: MigrationFacts) -> Iterator[Check]:
+    history = facts.history or MigrationHistory()
+    if facts.run is not None:
+        step = f"kubectl logs job/{facts.job}" if facts.job else f"kubectl describe migration {facts.resource}"
+        yield Check("logs", "fail", facts.run.message, step)
+    how = "the annotation matriarch.dev/resolve" if facts.resource else "`matriarch migrate resolve`"
+    for name, error in history.failed:
+        step = f"Repair the database and mark the migration with {how}, or restore the backup."
+        yield Check("logs", "fail", f"{name} failed. {error}".strip(), step)
+    if history.invalid_indexes:
+        detail = f"An interrupted build left invalid indexes: {listed(history.invalid_indexes)}."
+        yield Check("logs", "warn", detail, "Drop each with DROP INDEX CONCURRENTLY, and build it again.")
+
+
+def _rollback_check(facts: MigrationFacts) -> Check:
+    if facts.backup is not None:
+        return Check("rollback", "pass", f"`matriarch restore` can return to {facts.backup}.")
+    destructive = facts.history.destructive if facts.history else ()
+    risk = f" These pending migrations destroy data: {listed(destructive)}." if destructive else ""
+    if facts.backups_known:
+        return Check("rollback", "warn", f"There is no backup to return to.{risk}", "Run `matriarch backup`.")
+    return Check("rollback", "warn" if risk else "skip", f"No store was given.{risk}", "Add --store.")

@@ -1,0 +1,62 @@
+"""Diagnose performance: slow queries, indexes, locks and resources."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from matriarch.cli.doctor.check import Check, Problem, or_pass
+from matriarch.common.insights import Finding, MetricPoint, Report
+from matriarch.common.progress import size
+
+MAX_LISTED = 5  # findings per check
+LOW_SPACE_SHARE, LOW_SPACE_BYTES = 0.1, 10 << 30  # Free space is low if it is below both.
+
+_QUERIES = {"slow-query", "query-regression", "n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
+_LOCKS = {"blocking-chain", "idle-transaction", "prepared-transaction"}
+
+
+@dataclass(frozen=True, slots=True)
+class PerformanceFacts:
+    report: Report | Problem
+    metrics: MetricPoint | None = None  # the newest of the primary
+
+
+def check_performance(facts: PerformanceFacts) -> list[Check]:
+    report = facts.report
+    if isinstance(report, Problem):
+        return [Check("statistics", "fail", report.message, "Make the database available, then run this again.")]
+    checks: list[Check] = []
+    for name in ("queries", "indexes", "locks", "resources"):
+        findings = [finding for finding in report.findings if _check_for(finding.id) == name]
+        own = list(_finding_checks(name, [finding for finding in findings if finding.severity != "info"]))
+        if name == "resources" and facts.metrics is not None:
+            own += _volume_checks(facts.metrics)
+        if not own and name == "queries" and not report.queries:
+            own = [Check(name, "skip", "No statement statistics are available.", "`matriarch insights` shows why.")]
+        if name != "locks" or report.engine != "sqlite":
+            hints = f" `matriarch insights` has hints ({len(findings)})." if findings else ""
+            checks += or_pass(name, own, f"Nothing needs attention.{hints}")
+    return checks + [Check("notes", "skip", note) for note in report.notes]
+
+
+def _check_for(finding_id: str) -> str:
+    if finding_id in _QUERIES:
+        return "queries"
+    return "indexes" if "index" in finding_id else "locks" if finding_id in _LOCKS else "resources"
+
+
+def _finding_checks(name: str, findings: list[Finding]) -> Iterator[Check]:
+    for finding in findings[:MAX_LISTED]:
+        step = f"{finding.fix} {finding.sql or ''}".strip()
+        yield Check(name, "fail" if finding.severity == "critical" else "warn", f"{finding.title.rstrip('.')}.", step)
+    if len(findings) > MAX_LISTED:
+        yield Check(name, "warn", f"Further findings: {len(findings) - MAX_LISTED}.", "Run `matriarch insights`.")
+
+
+def _volume_checks(metrics: MetricPoint) -> Iterator[Check]:
+    if metrics.volume_bytes and metrics.volume_used_bytes is not None:
+        free = metrics.volume_bytes - metrics.volume_used_bytes
+        if free < min(metrics.volume_bytes * LOW_SPACE_SHARE, LOW_SPACE_BYTES):
+            detail = f"Only {size(free)} of {size(metrics.volume_bytes)} are free on the volume."
+            yield Check("resources", "warn", detail, "Grow the volume. `matriarch inspect tables` shows what uses it.")

@@ -1,0 +1,98 @@
+"""Diagnose replication: the network, the nodes' settings, synchronization, and the nodes' health."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from matriarch.cli.doctor.check import Check, Problem, Result, listed, or_pass
+from matriarch.common.progress import duration, size
+
+MAX_LAG_BYTES = 256 << 20
+MAX_LAG_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    name: str
+    is_replica: bool = True
+    connected: bool = True
+    fault: str | None = None  # why it is not ready
+    lag_bytes: int | None = None
+    lag_seconds: float | None = None
+    delayed: bool = False  # on purpose
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicationFacts:
+    cluster: str | None = None  # in Kubernetes
+    nodes: tuple[Node, ...] = ()
+    pending_restart: tuple[str, ...] = ()
+    conditions: Mapping[str, Problem] = field(default_factory=dict)
+    """The faults, by a DatabaseCluster's condition types. A server outside Kubernetes uses the same terms."""
+
+
+# For each condition type: the check, its result, and the next step.
+_CONDITIONS: Mapping[str, tuple[str, Result, str]] = {
+    "FollowsSource": ("network", "fail", "Check the source's address, its pg_hba.conf and the network path to it."),
+    "Advice": ("settings", "warn", "Review the setting."),
+    "InstanceWarnings": ("settings", "warn", "Correct what the message names."),
+    "SyncDegraded": ("sync", "warn", "Bring the missing replicas back."),
+    "PossibleLoss": ("sync", "warn", "Check which writes are missing, then acknowledge the loss."),
+    "Available": ("nodes", "fail", "Read the primary's log."),
+    "Stalled": ("nodes", "fail", "This needs manual intervention, as the message describes."),
+    "ReplicasHealthy": ("nodes", "fail", "Read the replica's log."),
+    "VolumePressure": ("nodes", "warn", "Grow the volume."),
+}
+_REASONS: Mapping[str, tuple[str, Result, str]] = {
+    "AgentsUnreachable": ("network", "fail", "Allow port 7443 from the operator in your NetworkPolicies."),
+    "NoStream": ("network", "fail", "Check the network path from the replica to its upstream, and the replica's log."),
+    "Unreachable": ("network", "fail", "Check the URL and the server."),
+    "InvalidSpec": ("settings", "fail", "Correct the spec."),
+    "TooFewReplicas": ("sync", "fail", "Commits wait until enough synchronous replicas are back."),
+}
+
+
+def check_replication(facts: ReplicationFacts) -> list[Check]:
+    found = [*_condition_checks(facts), *_node_checks(facts)]
+    if facts.pending_restart:
+        step = f"matriarch restart {facts.cluster}" if facts.cluster else "Restart PostgreSQL."
+        found.append(Check("settings", "warn", f"Changes wait for a restart: {listed(facts.pending_restart)}.", step))
+    replicas = [node for node in facts.nodes if node.is_replica]
+    lag = max((node.lag_bytes or 0 for node in replicas), default=0)
+    passed = {
+        "network": f"Connected replicas: {listed(node.name for node in replicas)}." if replicas else None,
+        "settings": "No setting needs attention." if facts.nodes else None,
+        "sync": f"The largest lag is {size(lag)}." if replicas else None,
+        "nodes": f"Healthy: {listed(node.name for node in facts.nodes)}." if facts.nodes else None,
+    }
+    skipped = "There is no replica." if facts.nodes else "No node has reported its state."
+    checks = []
+    for name, detail in passed.items():
+        own = [check for check in found if check.name == name]
+        checks += or_pass(name, own, detail) if detail else own or [Check(name, "skip", skipped)]
+    return checks
+
+
+def _condition_checks(facts: ReplicationFacts) -> Iterator[Check]:
+    seen = set()
+    for kind, problem in facts.conditions.items():
+        rule = _REASONS.get(problem.reason) or _CONDITIONS.get(kind)
+        if rule is not None and problem not in seen and problem.reason != "ReplicaCluster":
+            seen.add(problem)
+            yield Check(rule[0], rule[1], problem.message, rule[2])
+
+
+def _node_checks(facts: ReplicationFacts) -> Iterator[Check]:
+    for node in facts.nodes:
+        logs = f"kubectl logs {node.name}" if facts.cluster else f"Read the log of {node.name}."
+        if not node.connected:
+            step = f"kubectl describe pod {node.name}" if facts.cluster else "Start it, or drop its slot if it is gone."
+            yield Check("network", "fail", f"{node.name} is not connected.", step)
+        if node.fault is not None or not node.connected:
+            yield Check("nodes", "fail", f"{node.name} is not ready: {node.fault or 'not connected'}.", logs)
+        behind = node.lag_bytes or 0
+        if not node.delayed and (behind >= MAX_LAG_BYTES or (behind and (node.lag_seconds or 0) >= MAX_LAG_SECONDS)):
+            seconds = f" and {duration(node.lag_seconds)}" if node.lag_seconds else ""
+            step = "Check the replica's disk, CPU and network, and look for long queries that hold up its replay."
+            yield Check("sync", "warn", f"{node.name} is {size(behind)}{seconds} behind.", step)

@@ -1,0 +1,122 @@
+"""Format inspections, reports and diagnoses for a terminal. All text from a database passes through `printable`."""
+
+from __future__ import annotations
+
+import json
+import re
+import textwrap
+from collections.abc import Awaitable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from matriarch.cli.doctor.check import Area, Check
+from matriarch.cli.terminal import printable, show, table
+from matriarch.common.errors import MatriarchError
+from matriarch.common.insights import Finding, Inspection, QueryStats, Report, Value
+from matriarch.common.progress import duration, size
+
+T = TypeVar("T")
+
+MAX_QUERIES = 10
+_QUERY_WIDTH = 80
+_UNIT = re.compile(r"(?<=.)(Bytes|Seconds|Ms)$")
+
+
+async def with_printable_errors(work: Awaitable[T]) -> T:
+    """An error message can contain a name from the database."""
+    try:
+        return await work
+    except MatriarchError as error:
+        error.args = (printable(str(error)),)
+        raise
+
+
+def show_document(document: Any) -> None:
+    show(json.dumps(document, indent=2))  # ASCII, so that Unicode's control characters are escaped too
+
+
+def _label(key: str) -> str:
+    """Turn a key such as `oldestTransactionSeconds` into `oldest transaction`."""
+    return printable(re.sub(r"(?<=.)([A-Z])", r" \1", _UNIT.sub("", key)).lower())
+
+
+def _value(key: str, value: Value) -> str:
+    if value is None or value == "":
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, str):
+        return value
+    if key.endswith("Bytes"):
+        return size(round(value))
+    if key.endswith("Seconds"):
+        return duration(value)
+    if key.endswith("Ms"):
+        return f"{value:.2f} ms"
+    return f"{value:.2f}" if isinstance(value, float) else str(value)
+
+
+def format_inspection(inspection: Inspection) -> str:
+    head = ["INDEXES" if column == "indexBytes" else _label(column).upper() for column in inspection.columns]
+    return table(head, (list(map(_value, inspection.columns, row)) for row in inspection.rows))
+
+
+def format_notes(notes: Sequence[str]) -> list[str]:
+    return [f"note: {printable(note)}" for note in notes]
+
+
+def format_report(report: Report) -> str:
+    sections = [_format_finding(finding) for finding in report.findings] or ["No findings."]
+    if report.queries:
+        period = f" in the last {duration(report.window_seconds)}" if report.window_seconds else ""
+        sections.append(f"Statements by total time{period}:\n{_format_queries(report.queries[:MAX_QUERIES])}")
+    return "\n\n".join(sections)
+
+
+def _format_finding(finding: Finding) -> str:
+    evidence = [
+        f"{_label(key)} {_value(key, value)}" for key, value in finding.evidence.items() if value not in (None, "")
+    ]
+    fields = {
+        "database": finding.database,
+        "evidence": "; ".join(evidence),
+        "query": finding.query or (finding.query_id and f"ID {finding.query_id}"),
+        "plan": finding.plan,
+        "fix": finding.fix,
+        "sql": finding.sql,
+    }
+    lines = [f"{finding.severity.upper():<9} {finding.title} [{finding.id}]"]
+    for label, text in fields.items():
+        if text:
+            # Only a plan has several lines. Elsewhere a line break is part of a name.
+            first, *rest = text.split("\n") if label == "plan" else [text]
+            lines += [f"  {label:<9} {first}", *(f"  {'':<9} {line}" for line in rest)]
+    return "\n".join(map(printable, lines))
+
+
+def _format_queries(queries: Sequence[QueryStats]) -> str:
+    rows = [
+        (
+            f"{each.share:.0%}",
+            str(each.calls),
+            f"{each.mean_ms:.2f} ms",
+            f"{each.rows_per_call:.1f}",
+            each.database,
+            each.id,
+            text if len(text := each.query or "-") <= _QUERY_WIDTH else f"{text[: _QUERY_WIDTH - 3]}...",
+        )
+        for each in queries
+    ]
+    return table(("SHARE", "CALLS", "MEAN", "ROWS", "DATABASE", "ID", "QUERY"), rows)
+
+
+def format_diagnosis(diagnosis: Mapping[Area, Sequence[Check]]) -> str:
+    sections = []
+    for area, checks in diagnosis.items():
+        width = max(len(check.name) for check in checks)
+        lines = []
+        for check in checks:
+            lines.append(f"{check.result.upper()}  {check.name:<{width}}  {check.detail}")
+            if check.next_step:
+                lines.append(f"{'':<{width + 8}}next: {check.next_step}")
+        sections.append(f"{area}\n" + textwrap.indent("\n".join(map(printable, lines)), "  "))
+    return "\n\n".join(sections)

@@ -1,0 +1,156 @@
+"""Gather the facts for `matriarch doctor NAME` from the resources' status and from the monitor."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from matriarch.cli.doctor.backups import MAX_AGE, BackupFacts, check_backups
+from matriarch.cli.doctor.check import Area, Check, Problem
+from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
+from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
+from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
+from matriarch.cli.kubernetes.cluster import WRONG_WHEN_TRUE, call, condition, get_cluster, is_true
+from matriarch.cli.kubernetes.monitor import Monitor
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.migration.facts import Step
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Forbidden
+
+_BACKUP_FAULTS = ("BackupHealthy", "StoreIntact", "BackupKeysPresent", "ArchivingWal", "WalContinuous", "Shipping")
+_BACKUP_WARNINGS = ("BackupKeySaved", "WalExpiry", "ObjectivesMet")
+_FILE_REASONS = ("MissingConfigMap", "BadMigrationSource", "WrongProvider", "PrismaUnsupported")
+
+
+def diagnose(name: str, namespace: str | None, areas: Sequence[Area]) -> dict[Area, list[Check]]:
+    async def work(kube: Kube, here: str) -> dict[Area, list[Check]]:
+        cluster = await get_cluster(kube, here, name)
+        return {area: await _check_area(kube, cluster, area) for area in areas}
+
+    return call(work, namespace, interrupted="nothing was changed")
+
+
+async def _check_area(kube: Kube, cluster: Object, area: Area) -> list[Check]:
+    if area == "replication":
+        return check_replication(replication_facts(cluster))
+    if area == "performance":
+        return check_performance(await _performance_facts(Monitor(kube, cluster)))
+    kind, metadata = "Backup" if area == "backups" else "Migration", cluster["metadata"]
+    try:
+        found = [
+            obj for obj in await kube.list(kind, metadata["namespace"]) if obj["spec"]["cluster"] == metadata["name"]
+        ]
+    except Forbidden:
+        return [Check("access", "fail", f"You may not list {kind}s.", f"Ask for the permission to `list` {area}.")]
+    if area == "backups":
+        return check_backups(backup_facts(cluster, found, datetime.now(UTC)))
+    return [
+        replace(check, detail=f"{migration['metadata']['name']}: {check.detail}") if len(found) > 1 else check
+        for migration in found
+        for check in check_migrations(migration_facts(cluster, migration))
+    ] or [Check("files", "skip", f"No Migration refers to {metadata['name']}.")]
+
+
+def _faults(obj: Object) -> dict[str, Problem]:
+    """Return the conditions that indicate a problem, by type."""
+    return {
+        each["type"]: Problem(each.get("reason", ""), each.get("message") or each.get("reason", ""))
+        for each in obj.get("status", {}).get("conditions") or ()
+        if each.get("status") == ("True" if each["type"] in {*WRONG_WHEN_TRUE, "Stalled", "Failed"} else "False")
+    }
+
+
+def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
+    status, faults = migration.get("status", {}), _faults(migration)
+    unavailable = Problem(
+        "Unavailable", condition(cluster, "Available").get("message") or "The cluster has no primary."
+    )
+    problem = faults.get("Failed") or faults.get("Ready")
+    is_about_files = problem is not None and problem.reason in _FILE_REASONS
+    history = None
+    if compared := status.get("history"):
+        history = MigrationHistory(
+            applied=compared.get("appliedCount", 0),
+            pending=tuple(compared.get("pending") or ()),
+            changed=tuple(compared.get("changed") or ()),
+            missing=tuple(compared.get("missing") or ()),
+            failed=tuple((name, "") for name in compared.get("failed") or ()),
+            destructive=tuple({f["migration"]: 0 for f in status.get("findings") or () if f["kind"] == "Destructive"}),
+            invalid_indexes=tuple(status.get("invalidIndexes") or ()),
+        )
+    return MigrationFacts(
+        resource=migration["metadata"]["name"],
+        connection=None if is_true(cluster, "Available") else unavailable,
+        files=problem if is_about_files else None,
+        run=None if is_about_files else faults.get("Failed"),
+        job=status.get("job"),
+        history=history,
+        backup=_rollback_backup(cluster, migration),
+    )
+
+
+def _rollback_backup(cluster: Object, migration: Object) -> str | None:
+    """After a failed deploy, that is the Backup from before it. Otherwise it is the newest one."""
+    status = migration.get("status", {})
+    backed_up = any(step["name"] == Step.BACKUP and step.get("state") == "done" for step in status.get("steps") or ())
+    own = status.get("backup") if backed_up and is_true(migration, "Failed") else None
+    return own or (cluster.get("status", {}).get("backup") or {}).get("lastBackup")
+
+
+def backup_facts(cluster: Object, backups: Sequence[Object], now: datetime) -> BackupFacts:
+    faults, state = _faults(cluster), cluster.get("status", {}).get("backup") or {}
+    # Each store has its own schedule, so a success in one store does not make up for a failure in another.
+    newest: dict[str | None, Object] = {}
+    for backup in sorted(backups, key=lambda backup: backup["metadata"].get("creationTimestamp") or ""):
+        if is_true(backup, "Complete") or backup.get("status", {}).get("error"):
+            newest[backup["spec"].get("store") or state.get("store")] = backup
+    problems = [faults[kind] for kind in _BACKUP_FAULTS if kind in faults and faults[kind].reason != "NotEnabled"]
+    warnings = [faults[kind] for kind in _BACKUP_WARNINGS if kind in faults]
+    failed_job = None
+    for backup in newest.values():
+        name, status = backup["metadata"]["name"], backup["status"]
+        warnings += [Problem("", f"{name}: {text}") for text in status.get("warnings") or ()]
+        if not is_true(backup, "Complete"):
+            problems = [problem for problem in problems if problem.reason != "LastBackupFailed"]
+            problems.append(Problem(status["error"].get("reason", ""), f"{name}: {status['error'].get('message')}"))
+            failed_job = status.get("job")
+    finished = state.get("lastSuccessAt")
+    succeeded = bool(finished) and all(is_true(backup, "Complete") for backup in newest.values())
+    return BackupFacts(
+        problems=tuple(problems),
+        warnings=tuple(warnings),
+        store=f"As of the last backup, the store {state.get('store') or 'of the cluster'}" if succeeded else None,
+        is_writable=succeeded,
+        latest=state.get("lastBackup"),
+        latest_age=(now - datetime.fromisoformat(finished)).total_seconds() if finished else None,
+        max_age=MAX_AGE if condition(cluster, "BackupHealthy").get("reason") == "BackedUpByHand" else None,
+        failed_job=failed_job,
+    )
+
+
+def replication_facts(cluster: Object) -> ReplicationFacts:
+    status = cluster.get("status", {})
+    delayed = {each["instance"] for each in (cluster["spec"].get("replication") or {}).get("delayed") or ()}
+    nodes = tuple(
+        Node(
+            name=each["name"],
+            is_replica=each.get("role") != "primary" and each["name"] != status.get("primary"),
+            connected=each.get("state") != "unreachable",
+            fault=None if each.get("ready") else (each.get("message") or each.get("state") or "unknown").rstrip("."),
+            lag_bytes=each.get("lagBytes"),
+            lag_seconds=each.get("lagSeconds"),
+            delayed=each["name"] in delayed,
+        )
+        for each in status.get("instanceStatuses") or ()
+    )
+    pending = tuple(status.get("pendingRestart") or ())
+    return ReplicationFacts(cluster["metadata"]["name"], nodes, pending, _faults(cluster))
+
+
+async def _performance_facts(monitor: Monitor) -> PerformanceFacts:
+    try:
+        report, history = await monitor.report(), await monitor.history(300)
+    except MatriarchError as error:
+        return PerformanceFacts(Problem.of(error))
+    return PerformanceFacts(report, next((p for p in reversed(history.points) if p.instance == monitor.pod), None))

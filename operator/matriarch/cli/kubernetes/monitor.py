@@ -1,0 +1,146 @@
+"""Read insights from the monitor in a cluster's primary Pod, through the API server's `pods/proxy`."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+import aiohttp
+
+from matriarch.cli.insights_output import with_printable_errors
+from matriarch.cli.kubernetes.cluster import call, get_cluster
+from matriarch.common.documents import from_document
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.insights import History, Inspection, Report, Topic
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.config import connection
+from matriarch.kube.errors import Forbidden
+from matriarch.kube.kinds import kind_named
+from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
+from matriarch.resources.names import insights_secret
+
+T = TypeVar("T")
+
+TIMEOUT = 70.0  # seconds; the monitor gives an analysis 60
+MAX_RESPONSE = 16 << 20  # bytes
+
+
+def inspect(name: str, namespace: str | None, topic: Topic) -> Inspection:
+    async def work(kube: Kube, here: str) -> Inspection:
+        return await with_printable_errors(Monitor(kube, await get_cluster(kube, here, name)).inspect(topic))
+
+    return call(work, namespace, interrupted="nothing was changed")
+
+
+def report(name: str, namespace: str | None) -> Report:
+    async def work(kube: Kube, here: str) -> Report:
+        return await with_printable_errors(Monitor(kube, await get_cluster(kube, here, name)).report_with_query_text())
+
+    return call(work, namespace, interrupted="nothing was changed")
+
+
+@dataclass(frozen=True, slots=True)
+class Monitor:
+    """Each method raises MatriarchError."""
+
+    kube: Kube
+    cluster: Object
+
+    @property
+    def namespace(self) -> str:
+        return str(self.cluster["metadata"]["namespace"])
+
+    @property
+    def pod(self) -> str:
+        status = self.cluster.get("status", {})
+        if primary := status.get("primary") or (status.get("replica") or {}).get("designatedPrimary"):
+            return str(primary)
+        if self.cluster["spec"].get("engine") == "sqlite" and status.get("instanceStatuses"):
+            return str(status["instanceStatuses"][0]["name"])  # A damaged database is not ready, but can be inspected.
+        name = self.cluster["metadata"]["name"]
+        raise Unavailable(f"{name} has no primary. See `matriarch status {name}`.", reason="NoPrimary")
+
+    async def inspect(self, topic: Topic) -> Inspection:
+        return await self._read(Inspection, f"/v1/inspect/{topic}")
+
+    async def history(self, seconds: int) -> History:
+        return await self._read(History, f"/v1/history?seconds={seconds}")
+
+    async def report(self, token: str | None = None) -> Report:
+        return await self._read(Report, "/v1/report", token)
+
+    async def report_with_query_text(self) -> Report:
+        """If the caller may not see query text, return the report without it, with a note that says why."""
+        if self.cluster["spec"].get("engine") == "sqlite":
+            return await self.report()
+        name = insights_secret(self.cluster["metadata"]["name"])
+        try:
+            secret = await self.kube.get("Secret", self.namespace, name) or {}
+            if token := base64.b64decode((secret.get("data") or {}).get(TOKEN_KEY, "")).strip():
+                return await self.report(token.decode("latin-1"))
+            why = f"The Secret {name} does not exist yet, or has no token."
+        except Forbidden:
+            why = f"It needs the permission to `get` the Secret {name} in the namespace {self.namespace}."
+        except MatriarchError as error:  # For example, the Pod has not received a new token yet.
+            why = str(error)
+        plain = await self.report()
+        return replace(plain, notes=(*plain.notes, f"Query text is hidden. {why}"))
+
+    async def _read(self, kind: type[T], path: str, token: str | None = None) -> T:
+        # The API server does not verify the Pod's certificate, and passes the token's header on.
+        target = f"{self.pod}:{METRICS_PORT}" if token is None else f"https:{self.pod}:{QUERIES_PORT}"
+        proxy = kind_named("Pod").path(self.namespace, target, "proxy")
+        try:
+            async with asyncio.timeout(TIMEOUT):
+                status, body = await _get(proxy + path, {} if token is None else {TOKEN_HEADER: token})
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            raise self._unreachable(str(error) or f"no response within {TIMEOUT:g} s") from error
+        try:
+            document = json.loads(body)
+            if status == 200:
+                return from_document(kind, document)
+            raise self._error(status, document)
+        except (ValueError, AttributeError):
+            raise self._unreachable(body[:300].decode(errors="replace") if status != 200 else "invalid JSON") from None
+
+    def _error(self, status: int, document: Any) -> MatriarchError:
+        reason, message = str(document.get("reason") or "Unavailable"), str(document.get("message"))
+        if document.get("kind") != "Status":  # The monitor sent it.
+            return (Unavailable if status >= 500 else Refused)(message, reason=reason)
+        if status in (401, 403):
+            return Refused(
+                f"Reading the monitor needs the permission to `get` pods/proxy in the namespace {self.namespace}.",
+                reason="Forbidden",
+            )
+        return self._unreachable(message)
+
+    def _unreachable(self, cause: str) -> Unavailable:
+        return Unavailable(
+            f"The monitor of {self.pod} is not reachable ({cause.strip()}). Check that the Pod runs with monitoring, "
+            f"and that the API server can reach its ports {METRICS_PORT} and {QUERIES_PORT}.",
+            reason="MonitorUnavailable",
+        )
+
+
+async def _get(path: str, headers: Mapping[str, str]) -> tuple[int, bytes]:
+    """Send a request to the API server. `Kube` can neither add a header nor return the body of an error."""
+    server = connection()
+    async with (
+        aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=server.tls or False), proxy=server.proxy) as session,
+        session.get(
+            server.server + path,
+            headers=[*await server.credentials.headers(fresh=False), *headers.items()],
+            server_hostname=server.server_name,
+            allow_redirects=False,
+        ) as response,
+    ):
+        body = bytearray()
+        async for chunk in response.content.iter_any():
+            body += chunk
+            if len(body) > MAX_RESPONSE:
+                raise ValueError("the response is too long")
+        return response.status, bytes(body)

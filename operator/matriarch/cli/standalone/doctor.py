@@ -1,0 +1,171 @@
+"""Gather the facts for `matriarch doctor` from a database URL, a store and a migrations directory. Changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from matriarch.cli.doctor.backups import BackupFacts, check_backups
+from matriarch.cli.doctor.check import Area, Check, Problem, listed
+from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
+from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
+from matriarch.cli.doctor.replication import check_replication
+from matriarch.cli.standalone.context import parse_store
+from matriarch.cli.standalone.insights import open_source, postgresql_server
+from matriarch.cli.standalone.replication_state import read_replication
+from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.errors import MatriarchError
+from matriarch.common.reasons import Reason
+from matriarch.insights.postgresql.reader import USER_SCHEMA, open_reader
+from matriarch.migrations.database import open_database
+from matriarch.migrations.plan import Plan, read_plan
+from matriarch.migrations.source import Tool, read_migrations
+from matriarch.repository import catalog, lineage, ownership
+from matriarch.repository.stores.base import clock_warnings
+from matriarch.repository.stores.factory import open_store
+
+DEFAULT_MIGRATIONS = Path("prisma/migrations")
+HISTORY_TIMEOUT = 20  # seconds
+
+_UNREADABLE_TABLES = f"""
+    SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'S') AND {USER_SCHEMA}
+      AND NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+               AND NOT row_security_active(c.oid))
+    ORDER BY 1 LIMIT 100
+"""  # noqa: S608 - composed of constants
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    url: str | None = field(repr=False)
+    store: str | None
+    endpoint: str | None
+    migrations: Path | None
+    tool: Tool
+
+
+async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[Check]]:
+    needs_store = subject.store is not None and not {"backups", "migrations"}.isdisjoint(areas)
+    store = await asyncio.to_thread(_read_store, subject) if needs_store else None
+    return {area: await _check_area(subject, area, store, named=len(areas) == 1) for area in areas}
+
+
+async def _check_area(subject: Subject, area: Area, store: BackupFacts | None, *, named: bool) -> list[Check]:
+    url = subject.url
+    if area == "backups":
+        if store is None:
+            return [Check("store", "skip", "No store was given.", "Add --store.")]
+        return check_backups(replace(store, problems=store.problems + (await _access_problems(url) if url else ())))
+    if url is None:
+        return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
+    if area == "performance":
+        return check_performance(await _performance_facts(url))
+    if area == "replication":
+        if is_sqlite_url(url):
+            return [Check("nodes", "skip", "A SQLite file has no replicas.")]
+        return check_replication(await read_replication(url))
+    if subject.migrations is None and not named and not await asyncio.to_thread(DEFAULT_MIGRATIONS.exists):
+        return [Check("files", "skip", f"There is no {DEFAULT_MIGRATIONS}.", "Add --migrations.")]
+    facts = await _migration_facts(url, subject.migrations or DEFAULT_MIGRATIONS, subject.tool)
+    return check_migrations(replace(facts, backup=store.latest if store else None, backups_known=store is not None))
+
+
+async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFacts:
+    facts, source = MigrationFacts(), None
+    try:
+        source = read_migrations(directory, tool)
+        source.check_engine("sqlite" if is_sqlite_url(url) else "postgresql")
+    except MatriarchError as error:
+        facts, source = MigrationFacts(files=Problem.of(error)), None
+    try:
+        await open_source(url).inspect("connections")  # Unlike the migration driver, this refuses a missing file.
+        if source is not None:
+            async with asyncio.timeout(HISTORY_TIMEOUT), open_database(url) as database:
+                facts = replace(facts, history=_history(await read_plan(database, source)))
+    except MatriarchError as error:
+        return replace(facts, connection=Problem.of(error))
+    except TimeoutError:
+        message = f"Reading the history took over {HISTORY_TIMEOUT} s. `matriarch insights` shows blocking sessions."
+        return replace(facts, connection=Problem(Reason.TIMED_OUT, message))
+    return facts
+
+
+def _history(plan: Plan) -> MigrationHistory:
+    return MigrationHistory(
+        applied=len(plan.names("Applied")),
+        pending=plan.pending,
+        changed=plan.names("Changed"),
+        missing=plan.names("Missing"),
+        failed=tuple((each.name, each.error or "") for each in plan.migrations if each.state == "Failed"),
+        destructive=tuple({each.migration: 0 for each in plan.findings if each.kind == "Destructive"}),
+        invalid_indexes=plan.invalid_indexes,
+        needs_baseline=plan.needs_baseline,
+    )
+
+
+def _read_store(subject: Subject) -> BackupFacts:
+    """Find the newest backup whose objects exist. Their content is not read, so this needs no key."""
+    spec = parse_store(subject.store or "", subject.endpoint)
+    try:
+        store = open_store(spec)
+        store.check()
+        known = catalog.read_catalog(store)
+        if not known.manifests and not known.broken and (folders := ownership.folders(store)):
+            message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
+            return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
+        warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
+        chains, good = lineage.ChainInspector(store, known, ()), None
+        for manifest in known.manifests:
+            body = manifest.body
+            broken_chain = lineage.parent_of(body) is not None and chains.fault(body.id) is not None
+            if catalog.is_complete(store, manifest) and not body.suspect and not broken_chain:
+                good = body
+                break
+            warnings.append(f"{body.name} is incomplete, or has pages with bad checksums.")
+    except MatriarchError as error:
+        return BackupFacts(problems=(Problem.of(error),))
+    facts = BackupFacts(store=store.address)
+    if good is not None:
+        warnings += [f"{good.name}: {warning}" for warning in good.warnings]
+        age = (datetime.now(UTC) - datetime.fromisoformat(good.finished)).total_seconds()
+        facts = replace(facts, latest=good.name, latest_age=max(age, 0), needed_bytes=good.stored_size)
+    if spec.local is not None:
+        writable = os.access(spec.local.path, os.W_OK | os.X_OK)
+        problems = () if writable else (Problem(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."),)
+        facts = replace(
+            facts, problems=problems, is_writable=writable, free_bytes=shutil.disk_usage(spec.local.path).free
+        )
+    return replace(facts, warnings=tuple(Problem("", text) for text in warnings[:10]))
+
+
+async def _access_problems(url: str) -> tuple[Problem, ...]:
+    """Return why a backup could not read the database."""
+    try:
+        if is_sqlite_url(url):
+            await open_source(url).inspect("size")
+            return ()
+        server = postgresql_server(url)
+        async with open_reader(server.connect, server.statistics_database, []) as reader:
+            names = [name for (name,) in await reader.fetch(_UNREADABLE_TABLES)]
+    except MatriarchError as error:
+        return (Problem.of(error),)
+    message = f"The role cannot read all of {listed(names)}. It needs pg_read_all_data and BYPASSRLS."
+    return (Problem(Reason.PERMISSION_DENIED, message),) if names else ()
+
+
+async def _performance_facts(url: str) -> PerformanceFacts:
+    try:
+        source = open_source(url)
+        report = await source.report()
+        if report.engine != "sqlite":  # PostgreSQL does not report its volume.
+            return PerformanceFacts(report)
+        await source.sample()
+        return PerformanceFacts(report, next(reversed((await source.history(60)).points), None))
+    except MatriarchError as error:
+        return PerformanceFacts(Problem.of(error))

@@ -1,0 +1,104 @@
+"""The doctor's rules, from the status of resources to the checks."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import pytest
+
+from matriarch.cli.doctor.backups import BackupFacts, check_backups
+from matriarch.cli.doctor.migrations import check_migrations
+from matriarch.cli.doctor.replication import check_replication
+from matriarch.cli.kubernetes.doctor import backup_facts, migration_facts, replication_facts
+from matriarch.decide.migration.facts import Step
+
+NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
+
+
+def resource(*conditions: str, spec: dict | None = None, created: str = "1", **status: object) -> dict:
+    """Each condition is `Type Status Reason`."""
+    listed = [dict(zip(("type", "status", "reason"), each.split(), strict=True)) for each in conditions]
+    metadata = {"name": "orders", "creationTimestamp": created}
+    return {"metadata": metadata, "spec": spec or {}, "status": {"conditions": listed, **status}}
+
+
+def cluster(*conditions: str, spec: dict | None = None, **replica: object) -> dict:
+    instances = [{"name": "orders-1", "ready": True}, {"name": "orders-2", "ready": True, "lagBytes": 0, **replica}]
+    backup = {"lastBackup": "nightly", "lastSuccessAt": "2026-11-21T02:00:00Z", "store": "main"}
+    healthy = ("Available True PrimaryServes", "SyncDegraded False Synchronous")
+    return resource(*conditions, *healthy, spec=spec, primary="orders-1", instanceStatuses=instances, backup=backup)
+
+
+def problems(checks) -> set[str]:
+    return {f"{check.name} {check.result}" for check in checks if check.result in ("warn", "fail")}
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        (cluster(), set()),
+        (cluster(lagSeconds=900), set()),  # an idle primary
+        (cluster(lagBytes=1 << 30), {"sync warn"}),
+        (cluster(lagBytes=1 << 30, spec={"replication": {"delayed": [{"instance": "orders-2"}]}}), set()),
+        (cluster(ready=False, state="unreachable"), {"network fail", "nodes fail"}),
+        (cluster("ReplicasHealthy False NoStream"), {"network fail"}),
+        (cluster("ReplicasHealthy False CrashLoop"), {"nodes fail"}),
+        (cluster("Ready False AgentsUnreachable"), {"network fail"}),
+        (cluster("SyncDegraded True TooFewReplicas"), {"sync fail"}),
+        (cluster("Advice True CpuLimited"), {"settings warn"}),
+        (cluster("Available False ReplicaCluster"), set()),
+    ],
+)
+def test_replication(state, expected):
+    assert problems(check_replication(replication_facts(state))) == expected
+
+
+@pytest.mark.parametrize(
+    ("reason", "check"),
+    [("StoreUnavailable", "store"), ("CredentialsRefused", "permissions"), ("StoreFull", "space"), ("Other", "logs")],
+)
+def test_a_failed_backup_counts_until_its_own_store_has_a_newer_one(reason, check):
+    failed = resource("Failed True Failed", created="2", error={"reason": reason, "message": "why"})
+    state = cluster("BackupHealthy False LastBackupFailed")
+    elsewhere = resource("Complete True Complete", created="3", spec={"store": "other"})
+    assert problems(check_backups(backup_facts(state, [failed, elsewhere], NOW))) == {f"{check} fail"}
+    newer = resource("Complete True Complete", created="3")
+    assert problems(check_backups(backup_facts(cluster(), [newer, failed], NOW))) == set()
+
+
+@pytest.mark.parametrize(
+    ("condition", "expected"),
+    [
+        ("BackupHealthy True BackedUp", set()),
+        ("BackupHealthy True BackedUpByHand", {"logs warn"}),
+        ("BackupHealthy False Overdue", {"logs fail"}),
+        ("BackupKeysPresent False KeyGone", {"permissions fail"}),
+        ("Shipping False NotEnabled", set()),
+    ],
+)
+def test_backup_conditions(condition, expected):
+    assert problems(check_backups(backup_facts(cluster(condition), [], NOW))) == expected
+
+
+@pytest.mark.parametrize(("free", "expected"), [(300, set()), (150, {"space warn"}), (50, {"space fail"})])
+def test_space_for_the_next_backup(free, expected):
+    assert problems(check_backups(BackupFacts(store="s", latest="b", free_bytes=free, needed_bytes=100))) == expected
+
+
+@pytest.mark.parametrize(
+    ("migration", "expected"),
+    [
+        (resource("Ready True UpToDate", history={"appliedCount": 3}), set()),
+        (resource("Ready False MissingConfigMap"), {"files fail"}),
+        (resource("Ready False Deploying", history={"pending": ["a"]}), {"files warn"}),
+        (resource("Failed True MigrationFailed", history={"failed": ["a"]}), {"logs fail"}),
+    ],
+)
+def test_migrations(migration, expected):
+    assert problems(check_migrations(migration_facts(cluster(), migration))) == expected
+
+
+@pytest.mark.parametrize(("state", "backup"), [("done", "before"), ("failed", "nightly")])
+def test_a_failed_deploy_returns_to_its_own_backup(state, backup):
+    migration = resource("Failed True Failed", backup="before", steps=[{"name": Step.BACKUP, "state": state}])
+    assert migration_facts(cluster(), migration).backup == backup
