@@ -197,6 +197,20 @@ spec:
                   message: 'replica cannot be removed while it is enabled, because the cluster follows its source: set replica.enabled:
                     false with a promotionToken first'
                   rule: '!has(oldSelf.replica) || !oldSelf.replica.enabled || has(self.replica)'
+                - fieldPath: .pgHba
+                  message: 'the method trust is not allowed, because it admits clients without a password: use scram-sha-256'
+                  rule: '!has(self.pgHba) || !self.pgHba.exists(line, line.matches(r''(?i)^\s*([^\s#]+\s+){3,}"*t"*r"*u"*s"*t"*(\s|,|#|$)''))'
+                - fieldPath: .pgHba
+                  message: 'each item must be one line that begins with host, hostssl or hostnossl: remove includes, local
+                    rules and line breaks'
+                  rule: '!has(self.pgHba) || self.pgHba.all(line, line.matches(r''^[ \t]*((#|host(ssl|nossl)?[ \t])[^\r\n]*)?$''))'
+                - fieldPath: .bootstrap.locale
+                  message: 'locale is not in the image: use one such as de_DE.UTF-8, or set localeProvider: icu for one such
+                    as de-DE'
+                  messageExpression: '''locale '' + self.bootstrap.locale + '' is not in the image: use one such as de_DE.UTF-8,
+                    or set localeProvider: icu for one such as de-DE'''
+                  rule: has(self.image) || !has(self.bootstrap) || !has(self.bootstrap.locale) || (has(self.bootstrap.localeProvider)
+                    && self.bootstrap.localeProvider == 'icu') || self.bootstrap.locale.matches('^(C|POSIX|(C|en_US|en_AU|en_CA|en_GB|en_IE|en_IN|en_NZ|en_ZA|ar_SA|bg_BG|ca_ES|cs_CZ|da_DK|de_AT|de_CH|de_DE|el_GR|es_AR|es_ES|es_MX|et_EE|fa_IR|fi_FI|fr_BE|fr_CA|fr_CH|fr_FR|he_IL|hi_IN|hr_HR|hu_HU|id_ID|it_CH|it_IT|ja_JP|ko_KR|lt_LT|lv_LV|nb_NO|nl_BE|nl_NL|pl_PL|pt_BR|pt_PT|ro_RO|ru_RU|sk_SK|sl_SI|sr_RS|sv_SE|th_TH|tr_TR|uk_UA|vi_VN|zh_CN|zh_TW)[.](UTF|utf)-?8)$')
                 - fieldPath: .parameters
                   message: 'parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on
                     disk. Remove it from parameters'
@@ -1164,7 +1178,8 @@ spec:
                   type: object
                   properties:
                     secretName:
-                      description: A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it.
+                      description: A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. Its DNS names
+                        must include `<cluster>-rw.<namespace>.svc`, `<cluster>-ro.<namespace>.svc` and `*.<cluster>-members.<namespace>.svc`.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1173,7 +1188,7 @@ spec:
                   description: Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false.
                   type: boolean
                 bootstrap:
-                  description: Initial database and owner. Immutable.
+                  description: Initial database, owner and locale. Immutable.
                   type: object
                   x-kubernetes-validations:
                     - fieldPath: .database
@@ -1198,6 +1213,25 @@ spec:
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
+                      type: string
+                    locale:
+                      description: Sort order and character classes, such as `de_DE.UTF-8`, or `de-DE` with ICU. By default,
+                        text sorts by code point.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-zA-Z][-a-zA-Z0-9_.@=;]*$
+                      type: string
+                    localeProvider:
+                      description: The library that implements `locale`. Defaults to `libc`.
+                      enum:
+                        - libc
+                        - icu
+                      type: string
+                    encoding:
+                      description: Defaults to `UTF8`. With another encoding, leave `locale` out or use ICU.
+                      maxLength: 16
+                      minLength: 1
+                      pattern: ^[a-zA-Z][-a-zA-Z0-9_]*$
                       type: string
                 pooler:
                   description: PgBouncer pooling. Off by default.
@@ -2615,6 +2649,16 @@ spec:
                 - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1) && (!has(self.spec.primary) || c.instance !=
                 self.spec.primary) && (!has(c.upstream) || (c.upstream.size() == self.metadata.name.size() + 2 && c.upstream.startsWith(self.metadata.name)
                 && int(c.upstream.substring(c.upstream.size() - 1)) <= (has(self.spec.instances) ? self.spec.instances : 1))))'
+            - fieldPath: .spec.bootstrap
+              message: 'locale and encoding cannot change, because the databases were created with them: put the old values
+                back'
+              rule: '!has(oldSelf.status) || !has(oldSelf.status.systemIdentifier) || (has(self.spec.bootstrap) && has(self.spec.bootstrap.locale)
+                ? self.spec.bootstrap.locale : '''') == (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.locale)
+                ? oldSelf.spec.bootstrap.locale : '''') && (has(self.spec.bootstrap) && has(self.spec.bootstrap.localeProvider)
+                ? self.spec.bootstrap.localeProvider : '''') == (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.localeProvider)
+                ? oldSelf.spec.bootstrap.localeProvider : '''') && (has(self.spec.bootstrap) && has(self.spec.bootstrap.encoding)
+                ? self.spec.bootstrap.encoding : '''') == (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.encoding)
+                ? oldSelf.spec.bootstrap.encoding : '''')'
       subresources:
         status: {}
         scale:

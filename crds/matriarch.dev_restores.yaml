@@ -1451,6 +1451,25 @@ spec:
                               minLength: 1
                               pattern: ^[a-zA-Z_][-a-zA-Z0-9_]*$
                               type: string
+                            locale:
+                              description: Sort order and character classes, such as `de_DE.UTF-8`, or `de-DE` with ICU. By
+                                default, text sorts by code point.
+                              maxLength: 63
+                              minLength: 1
+                              pattern: ^[a-zA-Z][-a-zA-Z0-9_.@=;]*$
+                              type: string
+                            localeProvider:
+                              description: The library that implements `locale`. Defaults to `libc`.
+                              enum:
+                                - libc
+                                - icu
+                              type: string
+                            encoding:
+                              description: Defaults to `UTF8`. With another encoding, leave `locale` out or use ICU.
+                              maxLength: 16
+                              minLength: 1
+                              pattern: ^[a-zA-Z][-a-zA-Z0-9_]*$
+                              type: string
                 recoveryTarget:
                   description: 'Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
                     replayed. For SQLite, `time` and `to: latest` restore the shipped changes of the source''s cluster.'

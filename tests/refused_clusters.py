@@ -185,6 +185,32 @@ CLUSTERS: tuple[Bad, ...] = (
         "spec.parameters",
         refusal("fsync"),
     ),
+    *(
+        cluster(
+            f"pgHba with {method}",
+            {"pgHba": ["# no trust", f"host all all 10.0.0.0/8 {method}"]},
+            "spec.pgHba",
+            "the method trust is not allowed, because it admits clients without a password: use scram-sha-256",
+        )
+        for method in ("trust", '"trust"', 'T"rus"t#', "255.0.0.0\ttrust")
+    ),
+    *(
+        cluster(
+            f"pgHba with {what}",
+            {"pgHba": [line]},
+            "spec.pgHba",
+            "each item must be one line that begins with host, hostssl or hostnossl: remove includes, local rules and"
+            " line breaks",
+        )
+        for what, line in (("an include", "include /tmp/x"), ("a line break", "host all all all md5\ninclude x"))
+    ),
+    cluster(
+        "a locale that the image lacks",
+        {"bootstrap": {"locale": "eo_XX.UTF-8"}},
+        "spec.bootstrap.locale",
+        "locale eo_XX.UTF-8 is not in the image: use one such as de_DE.UTF-8, or set localeProvider: icu for one such"
+        " as de-DE",
+    ),
     cluster(
         "the WAL level",
         {"parameters": {"wal_level": "logical"}},

@@ -23,6 +23,7 @@ local worth = {
   ReplicasHealthy = "False",
   FollowsSource = "False",
   PoolerAvailable = "False",
+  OwnCertificate = "False",
   SyncDegraded = "True",
   VolumePressure = "True",
   InstanceWarnings = "True",

@@ -98,7 +98,8 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
     assert told.store.s3 is not None
     assert told.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
     assert told.server is not None
-    assert (told.server.hosts, told.server.prefer) == (("orders-ro", "orders-rw"), "standby")
+    assert told.server.hosts == (f"orders-ro.{world.namespace}.svc", f"orders-rw.{world.namespace}.svc")
+    assert told.server.prefer == "standby"
     assert {m["mountPath"] for m in container["volumeMounts"]} == {
         "/tmp",
         "/etc/matriarch/tls",

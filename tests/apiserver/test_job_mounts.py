@@ -162,4 +162,4 @@ async def test_keys_of_the_user_s_own_choosing(world: World) -> None:
     }
     told = task_of(job)
     assert told.server is not None
-    assert told.server.hosts == ("orders-rw",)
+    assert told.server.hosts == (f"orders-rw.{world.namespace}.svc",)

@@ -31,6 +31,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from matriarch.agent.postgres import processes
 from matriarch.agent.postgres.server import Identity, Paths, Server
+from matriarch.postgres.config.pgbouncer import POOLER_ROLE
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream, application_name, slot_name
 
@@ -256,6 +257,9 @@ class Authority:
             key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         )
         (folder / "tls.key").chmod(0o600)
+        if common_name == POOLER_ROLE:  # the pooler's Secret always has these
+            for name, source in (("server.crt", "tls.crt"), ("server.key", "tls.key"), ("server-ca.crt", "ca.crt")):
+                (folder / name).write_bytes((folder / source).read_bytes())
 
     def _builder(self, subject: x509.Name, key: ec.EllipticCurvePublicKey) -> x509.CertificateBuilder:
         now = datetime.now(UTC)

@@ -12,6 +12,8 @@ from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused
 from matriarch.decide.ha.voters import DesiredQuorum
 from matriarch.decide.replica_cluster import promotion
+from matriarch.postgres.config.client_rules import normalize_rules
+from matriarch.postgres.config.locale import ClusterLocale
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.monitoring import CustomQuery
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
@@ -196,6 +198,8 @@ class ClusterConfig:
     """Start PostgreSQL so that archiving can be turned on later, but archive nothing yet."""
     closed_by: str = ""  # UID of the in-place Restore for which clients are refused
     forget_replaced: tuple[str, ...] = ()  # UIDs of in-place Restores whose replaced data may be deleted
+    client_rules: tuple[str, ...] = ()  # lines of pg_hba.conf
+    locale: ClusterLocale = field(default_factory=ClusterLocale)
     monitoring: bool = False
     metric_queries: tuple[CustomQuery, ...] = ()
 
@@ -235,6 +239,8 @@ class ClusterConfig:
                 archive_ready=bool(doc.get("archive_ready", False)),
                 closed_by=str(doc.get("closed_by") or ""),
                 forget_replaced=tuple(map(str, doc.get("forget_replaced") or ())),
+                client_rules=normalize_rules(doc.get("pg_hba") or ()),
+                locale=from_document(ClusterLocale, doc.get("locale") or {}),
                 monitoring=bool(monitoring.get("enabled")),
                 metric_queries=tuple(from_document(CustomQuery, query) for query in monitoring.get("queries") or ()),
             )

@@ -231,11 +231,12 @@ class Loop:
 
     async def _initialize(self) -> float:
         instance = self._instance
+        assert instance.config is not None
         instance.busy = instance.report.state = "initializing"
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
             instance.me = Member(instance.env.instance, made.id)
-            instance.postgres.system_identifier = await instance.server.datadir.initdb()
+            instance.postgres.system_identifier = await instance.server.datadir.initdb(instance.config.locale)
         finally:
             instance.busy = ""
         return 0.0

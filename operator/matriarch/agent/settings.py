@@ -48,6 +48,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
         read_only=instance.volume.space.writes_stopped,
         summarize=instance.settings.summarizer_enabled,
         superuser_access=config.superuser_access,
+        client_rules=config.client_rules,
         use_archive_timeout=_uses_archive_timeout(instance),
         archive="on" if config.archive is not None else "ready" if config.archive_ready else "off",
         gate=gate,

@@ -141,6 +141,17 @@ def signer(certificate: str, bundle: str) -> str:
     return next((t for t in texts if signed and (c := describe(t)) and c.key_id == signed.issuer_key_id), "")
 
 
+def additional_certificates(bundle: str, known: str) -> tuple[str, ...]:
+    """Return the certificates in `bundle` that are not in `known`, as PEM. There are none if it cannot be parsed."""
+    try:
+        found = x509.load_pem_x509_certificates(bundle.encode())
+    except ValueError:
+        return ()
+    excluded = fingerprints(known)
+    others = (c for c in found if c.fingerprint(hashes.SHA256()).hex() not in excluded)
+    return tuple(dict.fromkeys(c.public_bytes(serialization.Encoding.PEM).decode() for c in others))
+
+
 def text(secret: Mapping[str, object] | None, key: str) -> str:
     """Return one decoded value of a Secret, or an empty string if it is missing or not text."""
     data = (secret or {}).get("data")

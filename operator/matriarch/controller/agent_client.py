@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import ssl
 import time
 from collections.abc import Mapping
@@ -20,6 +19,7 @@ import aiohttp
 
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.handshake import load_pair
 from matriarch.resources import names
 
 COMMON_NAME = "matriarch-controller"
@@ -41,6 +41,8 @@ class AgentCredentials:
     cluster: str
     authority: pki.Pair
     bundle: str
+    borrowed: pki.Pair | None = None
+    """An instance's certificate, to present instead of one that `authority` issues."""
 
     def host(self, instance: str) -> str:
         """Return the host name in the instance's certificate."""
@@ -145,7 +147,7 @@ class AgentClient:
 
     async def _context(self, credentials: AgentCredentials) -> ssl.SSLContext:
         key = (credentials.namespace, credentials.cluster)
-        material = credentials.authority.certificate + credentials.bundle
+        material = (credentials.borrowed or credentials.authority).certificate + credentials.bundle
         known = self._contexts.get(key)
         if known is not None and known[0] == material and time.monotonic() < known[1]:
             return known[2]
@@ -157,14 +159,11 @@ class AgentClient:
 
 
 def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:
-    mine = pki.issue(credentials.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False)
+    mine = credentials.borrowed or pki.issue(
+        credentials.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False
+    )
     context = ssl.create_default_context(cadata=credentials.bundle)
-    descriptor = os.memfd_create("client", os.MFD_CLOEXEC)  # the ssl module loads keys from files only
-    try:
-        os.write(descriptor, (mine.certificate + mine.key).encode())
-        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-    finally:
-        os.close(descriptor)
+    load_pair(context, mine)
     return context
 
 

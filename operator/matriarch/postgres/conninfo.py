@@ -111,7 +111,7 @@ def tool_conninfo(upstream: Upstream, *, role: str, database: str | None, purpos
 
 
 def render_service(folder: str) -> str:
-    """Render the service file with the TLS and TCP settings. `folder` contains tls.crt, tls.key and ca.crt."""
+    """Render the service file with the TLS and TCP settings. `folder` has tls.crt, tls.key and server-ca.crt."""
     entries = {"user": STREAM_ROLE, **_TRANSPORT, **_tls(folder)}
     for key, value in entries.items():
         if re.search(r"[\r\n]", value):
@@ -132,7 +132,7 @@ def _target(upstream: Upstream, name: str) -> dict[str, str]:
 def _tls(folder: str) -> dict[str, str]:
     return {
         "sslmode": "verify-full",
-        "sslrootcert": f"{folder}/ca.crt",
+        "sslrootcert": f"{folder}/server-ca.crt",
         "sslcert": f"{folder}/tls.crt",
         "sslkey": f"{folder}/tls.key",
         "gssencmode": "disable",

@@ -48,6 +48,7 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
         "pooler_pause": _pooler_pause(d.pooler),
         "monitoring": monitoring.settings(b),
     }
+    document |= _client_settings(b)
     if d.cascading:
         document["cascading"] = d.cascading
     if (wal := archive.document(b)) is not None:
@@ -87,6 +88,15 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
             ACCEPTED: b.cluster.spec.model_dump_json(by_alias=True, exclude_unset=True),
         },
     }
+
+
+def _client_settings(b: Blueprint) -> Object:
+    """Return the entries for the user's pg_hba rules and locale, if the spec has any."""
+    spec = b.cluster.spec
+    locale = spec.bootstrap and spec.bootstrap.model_dump(
+        by_alias=True, exclude={"database", "owner"}, exclude_none=True
+    )
+    return {key: value for key, value in (("pg_hba", spec.pg_hba), ("locale", locale)) if value}
 
 
 def _pooler_pause(pooler: PoolerDefaults | None) -> int | None:

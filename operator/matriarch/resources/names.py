@@ -189,6 +189,11 @@ def write_host(cluster: str, namespace: str) -> str:
     return f"{cluster}-rw.{namespace}.svc"
 
 
+def read_host(cluster: str, namespace: str) -> str:
+    """Return the DNS name of the read-only Service."""
+    return f"{cluster}-ro.{namespace}.svc"
+
+
 def owned_by(cluster: Mapping[str, object]) -> list[dict[str, object]]:
     """Return the owner references to a DatabaseCluster, given its apiVersion, kind, name and UID."""
     return [

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from dev.generate.files import KINDS
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
+from matriarch.api.cluster.postgresql_rules import LOCALE_IS_IMMUTABLE
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.migration import Migration
 from matriarch.api.model import Model, Resource, refusals
@@ -76,7 +77,8 @@ def test_every_rule_that_is_not_an_owned_parameter_is_in_the_table() -> None:
                 continue
             dynamic = rule.message_cel is not None and any(m.startswith(rule.message.split()[0]) for m in messages)
             engine = rule.message.startswith("engine cannot change")  # no second engine to change to exists yet
-            assert dynamic or engine, rule.message
+            locale = rule is LOCALE_IS_IMMUTABLE  # needs a status; see tests/apiserver/test_client_access.py
+            assert dynamic or engine or locale, rule.message
 
 
 @pytest.mark.parametrize(

@@ -79,6 +79,6 @@ async def connect_to_primary(host: str, tls: Path, seconds: float, *, port: int 
 
 def _context(tls: Path) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(tls / "ca.crt")
+    context.load_verify_locations(tls / "server-ca.crt")
     context.load_cert_chain(tls / "tls.crt", tls / "tls.key")
     return context

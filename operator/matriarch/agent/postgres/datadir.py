@@ -17,24 +17,14 @@ from typing import Literal
 from matriarch.agent.postgres import files, processes, tools, wal_files
 from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.postgres.config.locale import LIBC_TEMPLATE, ClusterLocale
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.timeline import Switch
 
 log = logging.getLogger(__name__)
 
-_INITDB = (
-    "--username=postgres",
-    "--encoding=UTF8",
-    # The builtin provider sorts by code point and uses Unicode case rules, so indexes never depend on the image's
-    # version of the C library or ICU. Other collations remain available by name.
-    "--locale-provider=builtin",
-    "--builtin-locale=C.UTF-8",
-    "--locale=C.UTF-8",
-    "--data-checksums",
-    "--auth-local=peer",
-    "--auth-host=reject",
-    "--no-instructions",
-)
+_INITDB = ("--username=postgres", "--data-checksums", "--auth-local=peer", "--auth-host=reject", "--no-instructions")
+_DEFAULT_LOCALE = ClusterLocale()
 
 
 class DataDirectory:
@@ -53,7 +43,7 @@ class DataDirectory:
         await self.kill_orphaned_tools()
         await files.in_thread(timeout, self.complete_renames)
 
-    async def initdb(self, *, timeout: float = 120.0) -> str:
+    async def initdb(self, locale: ClusterLocale = _DEFAULT_LOCALE, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
         if await files.in_thread(DISK, self._has_any_data):
             msg = f"{self._handle.paths.pgdata} already contains a database; refusing to run initdb"
@@ -61,11 +51,15 @@ class DataDirectory:
         new = self.sibling("new")
         await self.kill_orphaned_tools()
         await files.in_thread(timeout, files.remove_tree, new)
-        done = await tools.run([self._handle.tool("initdb"), "-D", str(new), *_INITDB], timeout=timeout)
+        initdb = [self._handle.tool("initdb"), "-D", str(new), *_INITDB, *locale.initdb_options()]
+        done = await tools.run(initdb, timeout=timeout)
+        if done.status == 0 and locale.is_builtin:
+            single = [self._handle.tool("postgres"), "--single", "-D", str(new), "-c", "exit_on_error=on", "postgres"]
+            done = await tools.run(single, timeout=timeout, stdin=f"{LIBC_TEMPLATE}\n")
         if done.status != 0:
             msg = f"initdb failed: {done.error_line}"
             raise Unavailable(msg)
-        # initdb has synced all files, so this rename is the commit point.
+        # All files have been synced, so this rename is the commit point.
         await files.in_thread(DISK, files.rename_durably, new, self._handle.paths.pgdata)
         self._handle.stream = None
         control = await self.control_data()

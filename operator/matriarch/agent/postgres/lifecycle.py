@@ -337,7 +337,9 @@ class Lifecycle:
         if needs_gate_file:
             files.write_durably(closed, gate if gate in ("refuses", "closed") else "", flush=False)
         text = render_hba(
-            superuser_access=self._handle.settings.superuser_access, clients=gate == "open" or library_enforces
+            superuser_access=self._handle.settings.superuser_access,
+            clients=gate == "open" or library_enforces,
+            client_rules=self._handle.settings.client_rules,
         )
         changed = files.write_durably(self._handle.paths.pgdata / "pg_hba.conf", text, flush=False)
         if not needs_gate_file:

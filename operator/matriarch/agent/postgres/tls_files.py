@@ -18,12 +18,18 @@ if TYPE_CHECKING:
     from matriarch.agent.postgres.facts import Paths
 
 _FILES = ("ca.crt", "tls.crt", "tls.key")
+_SERVER_FILES = {"server.crt": "tls.crt", "server.key": "tls.key", "server-ca.crt": "ca.crt"}
+"""What PostgreSQL presents and what verifies other instances, each with the file that is used without `spec.tls`."""
+_RECEIVER_FILES = ("server-ca.crt", "tls.crt", "tls.key")
 
 
 def copy_tls(paths: Paths) -> bool:
     """Copy the mounted certificate files to the server's TLS directory, and return whether any changed."""
     paths.tls.mkdir(mode=0o700, parents=True, exist_ok=True)
-    changed = [files.write_durably(paths.tls / name, (paths.secret / name).read_bytes()) for name in _FILES]
+    contents = {name: (paths.secret / name).read_bytes() for name in _FILES}
+    for name, default in _SERVER_FILES.items():
+        contents[name] = (paths.secret / name).read_bytes() if (paths.secret / name).exists() else contents[default]
+    changed = [files.write_durably(paths.tls / name, content) for name, content in contents.items()]
     other = False
     with suppress(ValueError):
         _, other = copy_source_keys(paths)
@@ -56,7 +62,7 @@ def copy_source_keys(paths: Paths) -> tuple[tuple[str, ...], bool]:
 def install_receiver_credentials(paths: Paths) -> None:
     """Install the WAL receiver's credentials. The service file is written last."""
     paths.stream.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for name in _FILES:
+    for name in _RECEIVER_FILES:
         files.write_durably(paths.stream / name, (paths.tls / name).read_bytes())
     service = render_service(str(paths.stream))
     # An invalid source password is reported when the source is queried. It must not block streaming between members.
@@ -69,5 +75,5 @@ def install_receiver_credentials(paths: Paths) -> None:
 def remove_receiver_credentials(paths: Paths) -> None:
     """Remove the WAL receiver's credentials, service file first, so that no new receiver can connect."""
     if paths.stream.is_dir():
-        for name in (SERVICE_FILE, "tls.key", "tls.crt", "ca.crt"):
+        for name in (SERVICE_FILE, *reversed(_RECEIVER_FILES)):
             (paths.stream / name).unlink(missing_ok=True)

@@ -43,6 +43,7 @@ async def run(
     timeout: float | None = None,
     stall: float | None = None,
     on_line: Callable[[str], None] | None = None,
+    stdin: str = "",
 ) -> ToolResult:
     """Run `argv` in its own process session, and pass each line of stderr to `on_line`.
 
@@ -52,7 +53,7 @@ async def run(
     """
     process = await asyncio.create_subprocess_exec(
         *argv,
-        stdin=asyncio.subprocess.DEVNULL,
+        stdin=asyncio.subprocess.PIPE if stdin else asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
         env=ENVIRONMENT,
@@ -60,6 +61,9 @@ async def run(
     )
     assert process.stdout is not None
     assert process.stderr is not None
+    if process.stdin is not None:
+        process.stdin.write(stdin.encode())
+        process.stdin.close()
     out, err = bytearray(), bytearray()
     try:
         async with asyncio.timeout(timeout), asyncio.TaskGroup() as group:

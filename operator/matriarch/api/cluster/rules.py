@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from matriarch.api.cluster.postgresql_rules import CLIENT_SPEC, LOCALE_IS_IMMUTABLE
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.cluster.sqlite import IS_SQLITE, SQLITE_SPEC
 from matriarch.api.model import Metadata, Rule
@@ -217,6 +218,7 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         field=".spec.replication.cascading",
         broken=_stray_cascading,
     ),
+    LOCALE_IS_IMMUTABLE,
 )
 
 CLUSTER_SPEC: tuple[Rule, ...] = (
@@ -294,6 +296,7 @@ CLUSTER_SPEC: tuple[Rule, ...] = (
         " replica.enabled: false with a promotionToken first",
         field=".replica",
     ),
+    *CLIENT_SPEC,
     *PARAMETERS,
 )
 

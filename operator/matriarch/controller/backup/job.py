@@ -35,7 +35,7 @@ def backup_job(
     primary = backup["spec"].get("target") == "primary"
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
     all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
-    write, read = f"{context.name}-rw", f"{context.name}-ro"
+    write, read = names.write_host(context.name, context.namespace), names.read_host(context.name, context.namespace)
     prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
     server = job_spec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from matriarch.common import pki
+from matriarch.controller.agent_client import AgentCredentials
 from matriarch.controller.cluster import passwords
+from matriarch.controller.cluster.facts import timestamp
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.certificates import CertificateAuthority, CertificatePlan, Leaf, Step
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.cluster.server_certificate import ServerCertificate
 from matriarch.kube.client import Object
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
@@ -18,6 +21,11 @@ from matriarch.resources import names, secrets
 from matriarch.resources.pooler import hosts as pooler_hosts
 
 _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key", "previous.crt", *passwords.ENTRIES)
+
+CHANGED_AT = "matriarch.dev/server-certificate-changed-at"
+"""Annotation on an instance's Secret with the time of the last step towards or away from the user's certificate."""
+_NEW_CA = timedelta(minutes=30)
+"""Until a CA is this old, by its backdated start, an agent may not have received it yet."""
 
 
 async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: Env) -> None:
@@ -31,6 +39,12 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
         data = authority_after(plan.authority, view, view.now)
         made = secrets.authority(b, data)
         view.existing[Ref("Secret", names.authority(b.name))] = await _write(made, view, env)
+        if plan.authority is Step.MAKE and "previous.crt" in data:
+            message = (
+                f"Secret {names.authority(b.name)} was deleted, and a new CA was created. Certificates are reissued in "
+                f"a day. Before then, give clients the new ca.crt from Secret {names.app_secret(b.name)}."
+            )
+            await env.recorder.record(view.resource, "AuthorityReplaced", message, kind="Warning")
     leaves = [_leaf(s, view, env, renew=True) for s in plan.issue]
     leaves += [_leaf(s, view, env, renew=False) for s in plan.refresh]
     for result in await asyncio.gather(*leaves, return_exceptions=True):
@@ -92,11 +106,66 @@ async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> Non
         pair = pki.issue(signer, name, sorted(hosts), view.now, server=bool(hosts))
     else:
         pair = pki.Pair(pki.text(found, "tls.crt"), pki.text(found, "tls.key"))
-    data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pki.text(authority, "ca.crt")}
+    data = {"tls.crt": pair.certificate, "tls.key": pair.key, **_trust_entries(secret, pair, view)}
     if instance is not None:
         data["heartbeat.key"] = pki.text(authority, "heartbeat.key")
     made = secrets.certificate(b, secret, data, instance=instance)
+    if instance is not None and found is not None and server_certificate_in(found) != view.server_certificate:
+        made["metadata"].setdefault("annotations", {})[CHANGED_AT] = timestamp(view.now)
     view.existing[Ref("Secret", secret)] = await _write(made, view, env)
+
+
+def _trust_entries(secret: str, pair: pki.Pair, view: ClusterView) -> dict[str, str]:
+    """Return a leaf Secret's CA bundles and the certificate that its Pods present to clients. `pair` is its own.
+
+    Instances and poolers accept logins by their `ca.crt`, so there it has only the cluster's CA. Jobs and replica
+    clusters use theirs only to verify servers.
+    """
+    cluster, own, cluster_ca = view.blueprint.name, view.server_certificate, pki.text(view.authority, "ca.crt")
+    if secret in (names.backup_tls(cluster), names.replica_tls(cluster)):
+        return {"ca.crt": own.bundle(cluster_ca)}
+    entries = {"ca.crt": cluster_ca}
+    if secret == names.pooler_tls(cluster):  # pgbouncer.ini always names these files
+        entries |= {"server.crt": pair.certificate, "server.key": pair.key, "server-ca.crt": cluster_ca}
+    if own.certificate:
+        entries |= {"server.crt": own.certificate, "server.key": own.key}
+    if own.authorities:
+        entries["server-ca.crt"] = own.bundle(cluster_ca)
+    return entries
+
+
+def _has_trust_entries(secret: str, found: Object | None, view: ClusterView) -> bool:
+    wanted = _trust_entries(secret, _pair_in(found), view)
+    keys = ("ca.crt", "server.crt", "server.key", "server-ca.crt")
+    return all(pki.text(found, key) == wanted.get(key, "") for key in keys)
+
+
+def _pair_in(secret: Object | None) -> pki.Pair:
+    return pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))
+
+
+def server_certificate_in(secret: Object) -> ServerCertificate:
+    """Return the user's certificate and CAs that an instance's Secret holds."""
+    authorities = pki.additional_certificates(pki.text(secret, "server-ca.crt"), pki.text(secret, "ca.crt"))
+    return ServerCertificate(pki.text(secret, "server.crt"), pki.text(secret, "server.key"), authorities)
+
+
+def status_credentials(view: ClusterView) -> AgentCredentials | None:
+    """Return the credentials for reading the agents' status.
+
+    After the CA's Secret was deleted, agents reject the controller's certificate until the kubelet has delivered the
+    new CA. They accept each other's, so the controller presents one of those and the status stays true.
+    """
+    b, current = view.blueprint, pki.describe(pki.text(view.authority, "tls.crt"))
+    if current is not None and view.now - current.not_before > _NEW_CA:
+        return view.agent_credentials
+    for instance in b.instances:
+        leaf = view.existing.get(Ref("Secret", names.instance_tls(instance)))
+        issued = pki.describe(pki.text(leaf, "tls.crt"))
+        if issued is not None and (current is None or issued.issuer_key_id != current.key_id):
+            bundle = pki.text(leaf, "ca.crt")
+            return AgentCredentials(b.namespace, b.name, _pair_in(view.authority), bundle, borrowed=_pair_in(leaf))
+    return view.agent_credentials
 
 
 async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
@@ -140,6 +209,7 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
             heartbeat=bool(heartbeat),
         )
     instances = {names.instance_tls(i): i for i in names.instances(b.name, 9)}
+    users_cas = pki.fingerprints("".join(view.server_certificate.authorities))
     leaves = []
     for leaf in leaf_secrets(view):
         hosts = secrets.hosts(b, instances[leaf]) if leaf in instances else frozenset()
@@ -153,9 +223,10 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
                 secret=leaf,
                 hosts=hosts,
                 certificate=pki.describe(pki.text(found, "tls.crt")),
-                bundle=pki.fingerprints(pki.text(found, "ca.crt")),
+                bundle=pki.fingerprints(pki.text(found, "ca.crt")) - users_cas,
                 whole=pki.text(found, "heartbeat.key") == wanted_heartbeat
                 and bool(pki.text(found, "tls.key"))
+                and _has_trust_entries(leaf, found, view)
                 and any(o.get("uid") == b.cluster.metadata.uid for o in owners),
             )
         )

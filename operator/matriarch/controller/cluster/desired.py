@@ -77,7 +77,7 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
         user="postgres" if superuser else b.defaults.owner,
         database="postgres" if superuser else b.defaults.database,
         password=password,
-        authority=pki.text(view.authority, "ca.crt"),
+        authority=view.server_certificate.bundle(pki.text(view.authority, "ca.crt")),
     )
     found = view.existing.get(Ref("Secret", secret))
     return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type

@@ -18,9 +18,10 @@ from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster import ownership, passwords
-from matriarch.controller.cluster.certificates import certificates_of
+from matriarch.controller.cluster.certificates import certificates_of, status_credentials
 from matriarch.controller.cluster.desired import credential_secrets, desired_objects, password_of, surplus_objects
 from matriarch.controller.cluster.drift import comparable, has_stale_annotations, has_stale_pooler_entries, is_there
+from matriarch.controller.cluster.own_certificate import plan_own_certificate
 from matriarch.controller.cluster.spec import (
     desired_cluster,
     findings,
@@ -167,6 +168,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if larger := larger_volumes(blueprint, instances):
         facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, larger)))
     without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
+    await plan_own_certificate(view, env)
     wanted = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
     view.wanted = wanted
@@ -224,7 +226,7 @@ def _store_lease(lease: Object | None, view: ClusterView) -> str:
 
 async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """Query the agents of all running Pods, and return their responses by instance name."""
-    credentials = view.agent_credentials
+    credentials = status_credentials(view)
     if credentials is None:
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000

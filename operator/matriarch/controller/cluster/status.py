@@ -39,6 +39,7 @@ OWN_CONDITIONS = frozenset(
         "Available",
         "SyncDegraded",
         "PoolerAvailable",
+        "OwnCertificate",
         "ReplicasHealthy",
         "PossibleLoss",
         "ReplacedDataKept",
@@ -99,12 +100,11 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
     now = cluster_facts.timestamp(view.now) or ""
     mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
     holder = view.answers.get(facts.holder or "")
+    own_conditions = [*_conditions(facts, verdict, view.now), *filter(None, [view.certificate_condition])]
     status: Object = {
         "observedGeneration": metadata["generation"],
         "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
-        "conditions": conditions(
-            before.get("conditions") or (), _conditions(facts, verdict, view.now), metadata["generation"], now
-        ),
+        "conditions": conditions(before.get("conditions") or (), own_conditions, metadata["generation"], now),
         "instances": sum(i.pod is not None for i in mine),
         "readyInstances": sum(_ready(i) for i in mine),
         "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),

@@ -10,6 +10,8 @@ from typing import Any
 from matriarch.common import pki
 from matriarch.controller.agent_client import AgentCredentials
 from matriarch.decide.cluster.facts import ClusterSnapshot, Ref
+from matriarch.decide.cluster.server_certificate import ServerCertificate
+from matriarch.decide.conditions import Condition
 from matriarch.decide.ha.lease_codec import LeaseRead
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -31,6 +33,8 @@ class ClusterView:
     lease: LeaseRead | None = None
     lease_object: Object | None = None  # the raw Lease, even if its state cannot be parsed
     answers: dict[str, Mapping[str, Any]] = field(default_factory=dict)
+    server_certificate: ServerCertificate = field(default_factory=ServerCertificate)  # what the Secrets should hold
+    certificate_condition: Condition | None = None  # set if the spec has `tls`
     restore_name: str = ""  # name of the Restore that has suspended this cluster
     closed_by: str = ""  # uid of the Restore that blocks client connections
     sync: Object | None = None  # the new `status.sync`

@@ -44,7 +44,9 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
         raise Unavailable(f"cluster {cluster} has no CA yet")
     life = timedelta(seconds=SLOW_DEADLINE) + BEYOND
     pair = pki.issue(pki.Pair(certificate, key), "postgres", (), now, life, server=False)
-    data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pki.text(authority, "ca.crt")}
+    of_backups = await env.kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
+    bundle = pki.text(of_backups, "ca.crt") or pki.text(authority, "ca.crt")
+    data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": bundle}
     await env.kube.create(
         {
             "apiVersion": "v1",

@@ -43,6 +43,7 @@ def new_cluster_manifest(
     if source is not None and source.is_sqlite != sqlite:
         source = None  # another cluster has taken the name of the backup's cluster
     spec = _base(source, checked, sqlite=sqlite)
+    spec.pop("tls", None)  # that certificate has the source cluster's names
     if physical:
         spec["version"] = major(checked.postgres_version) or spec["version"]
     if restore.spec.target.overrides is not None:

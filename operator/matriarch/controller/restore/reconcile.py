@@ -222,7 +222,9 @@ def _restore_job(
         name=name,
         owner=found,
         source=source.identity,
-        server=job_spec.ServerSpec(hosts=(f"{context.name}-rw",), user="postgres", prefer="primary"),
+        server=job_spec.ServerSpec(
+            hosts=(names.write_host(context.name, context.namespace),), user="postgres", prefer="primary"
+        ),
         max_rate=restore.spec.max_rate,
     )
 

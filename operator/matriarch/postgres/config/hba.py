@@ -7,6 +7,7 @@ cluster's instances (S7). Application clients use a password over TLS. The first
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 AGENT_MAP = "agent"
 INSTANCES_MAP = "agents"
@@ -25,7 +26,7 @@ hostssl  postgres     matriarch_pooler                  all      {pooler}
 hostssl  all          postgres                          all      {superuser}
 host     all          postgres,"/^matriarch_"           all      reject
 host     replication  all                               all      reject
-hostssl  all          all                               all      {clients}
+{own}hostssl  all          all                               all      {clients}
 host     all          all                               all      reject
 """
 
@@ -41,18 +42,22 @@ _IDENT = """\
 """
 
 
-def render_hba(*, superuser_access: bool = False, clients: bool = True) -> str:
+def render_hba(*, superuser_access: bool = False, clients: bool = True, client_rules: Iterable[str] = ()) -> str:
     """Render pg_hba.conf.
 
     Without `superuser_access`, a remote superuser login needs the certificate that restores use (CN `postgres`).
     `clients=False` closes the connection gate. A primary that has just started may have commits that were never
     acknowledged, and clients must not read them until enough voters have them too.
+
+    `client_rules` come from `normalize_rules`. They follow the lines that decide every login of the superuser, of
+    Matriarch's roles and of physical replication, so they cannot affect those.
     """
     superuser = "scram-sha-256" if superuser_access else "cert"
     return _HBA.format(
         agent=AGENT_MAP,
         instances=INSTANCES_MAP,
         superuser=superuser,
+        own="".join(f"{rule}\n" for rule in client_rules) if clients else "",
         pooler="cert" if clients else "reject",  # the pooler's own login shows whether clients are admitted
         clients="md5" if clients else "reject",  # `md5` uses SCRAM, except for MD5 hashes from an older server
     )

@@ -41,7 +41,11 @@ empty for its own role and for a login that has ended.
 
 
 def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
-    """Render pgbouncer.ini. `tls_folder` contains tls.crt, tls.key and ca.crt, for client and server connections."""
+    """Render pgbouncer.ini.
+
+    In `tls_folder`, tls.crt is the pooler's login to PostgreSQL, server-ca.crt verifies PostgreSQL, and server.crt is
+    what clients see.
+    """
     return _ini(
         {
             "databases": {"*": f"host={pool.host} port=5432"},
@@ -72,13 +76,13 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "auth_dbname": LOOKUP_DATABASE,
                 "auth_query": _AUTH_QUERY,
                 "server_tls_sslmode": "verify-full",
-                "server_tls_ca_file": f"{tls_folder}/ca.crt",
+                "server_tls_ca_file": f"{tls_folder}/server-ca.crt",
                 "server_tls_cert_file": f"{tls_folder}/tls.crt",
                 "server_tls_key_file": f"{tls_folder}/tls.key",
                 "client_tls_sslmode": "require",
                 "client_tls_ca_file": f"{tls_folder}/ca.crt",
-                "client_tls_cert_file": f"{tls_folder}/tls.crt",
-                "client_tls_key_file": f"{tls_folder}/tls.key",
+                "client_tls_cert_file": f"{tls_folder}/server.crt",
+                "client_tls_key_file": f"{tls_folder}/server.key",
                 "max_prepared_statements": "200",
                 "ignore_startup_parameters": "extra_float_digits",
                 "log_connections": "0",

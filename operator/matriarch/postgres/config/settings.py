@@ -134,6 +134,7 @@ class ServerSettings:
     read_only: bool = False  # set when the volume is full: transactions default to read-only
     summarize: bool = True  # `summarize_wal`: track changed pages, and retain WAL until it is summarized
     superuser_access: bool = False
+    client_rules: tuple[str, ...] = ()  # the user's lines of pg_hba.conf, already normalized
     archive: Archive = "off"
     use_archive_timeout: bool = True  # use `archive_timeout` to archive partly filled segments
     gate: GateMode = "open"  # the connection gate, which does not apply to the cluster's own connections
@@ -184,8 +185,8 @@ def render_main(
             "listen_addresses": settings.listen_addresses,
             "port": str(settings.port),
             "unix_socket_directories": socket_dir,
-            "ssl_cert_file": f"{tls_folder}/tls.crt",
-            "ssl_key_file": f"{tls_folder}/tls.key",
+            "ssl_cert_file": f"{tls_folder}/server.crt",
+            "ssl_key_file": f"{tls_folder}/server.key",
             "ssl_ca_file": f"{tls_folder}/ca.crt",
             "max_slot_wal_keep_size": _megabytes(slot_limit(settings.volume)),
         }

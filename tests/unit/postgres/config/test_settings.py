@@ -41,7 +41,7 @@ def test_what_the_protocol_needs_is_there_and_wins() -> None:
     assert values["wal_retrieve_retry_interval"] == "100ms"
     assert values["wal_level"] == "logical"
     assert values["work_mem"] == "9MB"
-    assert values["ssl_key_file"] == "/run/m/tls/tls.key"
+    assert values["ssl_key_file"] == "/run/m/tls/server.key"
     assert values["cluster_name"] == "orders-1"
     assert "synchronous_standby_names" not in values  # that is the other file's
 

@@ -1,0 +1,48 @@
+"""Check a server certificate with a TLS handshake in memory.
+
+PostgreSQL, PgBouncer and libpq use OpenSSL too, so this finds what they would refuse: a key that does not match or is
+too short, an incomplete chain, or a certificate that is not meant for servers.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+from contextlib import suppress
+
+from matriarch.common.pki import Pair
+
+
+def load_pair(context: ssl.SSLContext, pair: Pair) -> None:
+    """Load a certificate chain and its key without writing them to a disk. Raises ssl.SSLError."""
+    with os.fdopen(os.memfd_create("pair", os.MFD_CLOEXEC), "w") as file:  # the ssl module loads only files
+        file.write(f"{pair.certificate}\n{pair.key}")
+        file.flush()
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
+
+
+def handshake_problem(pair: Pair, bundle: str) -> str:
+    """Return why a client that trusts `bundle` would not accept a server with `pair`, or an empty string."""
+    serving, verifying = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    verifying.check_hostname = False
+    try:
+        load_pair(serving, pair)
+    except ssl.SSLError as error:
+        return f"tls.key must be the unencrypted key of tls.crt, of sufficient strength ({error.reason or 'PEM'})"
+    try:
+        verifying.load_verify_locations(cadata=bundle)
+    except (ssl.SSLError, TypeError):
+        return "ca.crt must contain only PEM certificates"
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = verifying.wrap_bio(to_client, to_server)
+    server = serving.wrap_bio(to_server, to_client, server_side=True)
+    try:
+        for side in (client, server, client, server):
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+        client.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        return f"ca.crt does not verify tls.crt as a server certificate ({error.verify_message})"
+    except ssl.SSLError as error:
+        return f"a TLS handshake fails ({error.reason})"
+    return ""
