@@ -26,7 +26,7 @@ from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Report
 from matriarch.engines.sqlite.pod_monitor import Monitor
 from matriarch.engines.sqlite.pod_volume import create_database
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("matriarch.sqlite")
 
 POLL_INTERVAL = 2.0  # seconds
 RESTART_DELAY = 5.0  # seconds
