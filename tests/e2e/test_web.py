@@ -1,8 +1,9 @@
-"""The REST API as its users meet it: a token, a Service, and a lost table that comes back."""
+"""The installed REST API, called through its Service with a token: restore, promote and sync."""
 
 from __future__ import annotations
 
 import asyncio
+import signal
 import ssl
 import uuid
 from dataclasses import dataclass
@@ -15,11 +16,13 @@ from dev import cluster as dev_cluster
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster, s3_store
 from tests.e2e.fixtures import Operator
+from tests.e2e.inside import VOLUME, Inside
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
 BUCKET, NAME = "e2e-web", "matriarch-web"
 BACKUPS = "/api/database/backup"
+REPLICATION = "/api/database/replication"
 END = 300.0  # seconds in which every backup and restore here comes to an end, on a busy machine
 
 
@@ -48,18 +51,30 @@ class Caller:
 
         return asyncio.run(call())
 
-    def done(self, body: object) -> dict[str, Any]:
-        """Asks for a backup or a restore, and looks where the answer says until it is over."""
-        status, made = self.ask("POST", BACKUPS, body)
+    def done(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
+        """Start an operation, and poll it until it has completed."""
+        status, made = self.ask("POST", path, body)
         assert status == 202, made
 
         def seen() -> dict[str, Any] | None:
             _, found = self.ask("GET", made["watch"])
             return found if found["state"] in ("Complete", "Failed") else None
 
-        found = wait(f"{made['name']} at its end", seen, timeout=END)
+        found = wait(f"the end of {made['watch']}", seen, timeout=END)
         assert found["state"] == "Complete", found
         return found
+
+
+def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
+    kubectl.run("create", "serviceaccount", "app", "-n", namespace)
+    kubectl.run(
+        "create", "rolebinding", "app", "--clusterrole=edit", f"--serviceaccount={namespace}:app", "-n", namespace
+    )
+    return Caller(
+        kubectl.need("service", NAME, operator.namespace)["spec"]["clusterIP"],
+        kubectl.need("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
+        kubectl.run("create", "token", "app", "-n", namespace).strip(),
+    )
 
 
 def test_a_lost_table_comes_back_by_two_requests(
@@ -77,15 +92,7 @@ def test_a_lost_table_comes_back_by_two_requests(
     cluster.wait_ready(timeout=END)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
 
-    kubectl.run("create", "serviceaccount", "app", "-n", namespace)
-    kubectl.run(
-        "create", "rolebinding", "app", "--clusterrole=edit", f"--serviceaccount={namespace}:app", "-n", namespace
-    )
-    caller = Caller(
-        kubectl.need("service", NAME, operator.namespace)["spec"]["clusterIP"],
-        kubectl.need("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
-        kubectl.run("create", "token", "app", "-n", namespace).strip(),
-    )
+    caller = editor(kubectl, namespace, operator)
     made = caller.done({"action": "create"})
     cluster.database().execute("DROP TABLE t")
     day, moment = made["backupId"].removeprefix("backup-").split("T")
@@ -98,3 +105,49 @@ def test_a_lost_table_comes_back_by_two_requests(
     assert status == 200
     assert {b["name"]: b["verified"] for b in found["backups"]}[made["name"]]
     wait("healthy backups", lambda: caller.ask("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=END)
+
+
+def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) -> None:
+    cluster = Cluster(kubectl, namespace, "shop")
+    cluster.apply(instances=3)
+    caller = editor(kubectl, namespace, operator)
+    cluster.wait_ready(timeout=END)
+    cluster.database().execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1)")
+
+    def healthy_nodes() -> dict[str, str] | None:
+        _, replication = caller.ask("GET", f"{REPLICATION}/status")
+        settled = sum(node["promotable"] for node in replication["nodes"]) == 2
+        healthy = caller.ask("GET", f"{REPLICATION}/health")[0] == 200
+        return {node["nodeId"]: node["name"] for node in replication["nodes"]} if settled and healthy else None
+
+    before = wait("healthy replication", healthy_nodes, timeout=END)
+    assert before["master-1"] == cluster.primary
+    assert caller.ask("GET", "/api/database/health")[0] == 200
+    assert caller.done({"nodeId": "slave-1"}, f"{REPLICATION}/promote")["instance"] == before["slave-1"]
+    after = wait("healthy replication", healthy_nodes, timeout=END)
+    assert after["master-1"] == before["slave-1"]
+
+    # A replica that is behind gets a new connection and catches up, without a re-clone.
+    replica = Inside(cluster, after["slave-2"])
+    incarnation, receiver = replica.status()["incarnation"], replica.sql("SELECT pid FROM pg_stat_wal_receiver")
+    replica.sql("SELECT pg_wal_replay_pause()")
+    cluster.database().execute("INSERT INTO t VALUES (2)")
+    caller.done({"nodeId": "replica-2"}, f"{REPLICATION}/sync")
+    assert replica.sql("SELECT count(*) FROM t") == "2"
+    assert replica.sql("SELECT pid FROM pg_stat_wal_receiver") != receiver
+    assert replica.status()["incarnation"] == incarnation
+
+    # A replica that cannot catch up is re-cloned, and the operation waits for that.
+    replica.run("rm", f"{VOLUME}/pgdata/global/pg_control")
+    replica.signal("startup", signal.SIGKILL)
+    cluster.database().execute("INSERT INTO t VALUES (3)")
+    caller.done({"nodeId": replica.instance}, f"{REPLICATION}/sync")
+    assert replica.sql("SELECT count(*) FROM t") == "3"
+    assert replica.status()["incarnation"] != incarnation
+
+    assert "SwitchedOver" in {event["reason"] for event in caller.ask("GET", "/api/database/events")[1]["events"]}
+    status, report = caller.ask("GET", "/api/database/insights")
+    assert (status, report.get("hasQueryText")) == (200, True), report
+    status, history = caller.ask("GET", "/api/database/metrics")
+    assert status == 200, history
+    assert history["points"]
