@@ -4,6 +4,7 @@
 #
 #   dev/setup.sh venv        Python dependencies from the lock into .venv
 #   dev/setup.sh docs        MkDocs from its lock into build/docs-venv
+#   dev/setup.sh api-fuzzer  Schemathesis from its lock into build/api-fuzzer-venv
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
@@ -98,18 +99,20 @@ venv() {
     native
 }
 
-docs() {
-    lock=requirements/docs.txt
+# Installs requirements/$1.txt into an environment of its own, build/$1-venv.
+tool_venv() {
+    lock=requirements/$1.txt
+    folder=build/$1-venv
     wanted=$(cksum <"$lock")
-    if [ "$(cat build/docs-venv/.lock 2>/dev/null)" = "$wanted" ] && build/docs-venv/bin/python -c '' 2>/dev/null; then
+    if [ "$(cat "$folder/.lock" 2>/dev/null)" = "$wanted" ] && "$folder/bin/python" -c '' 2>/dev/null; then
         return 0
     fi
     chosen=$(python)
     "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
-    say "installing MkDocs into build/docs-venv"
-    "$chosen" -m venv --clear build/docs-venv
-    build/docs-venv/bin/python -m pip install --disable-pip-version-check --quiet --require-hashes --no-deps -r "$lock" </dev/null
-    echo "$wanted" >build/docs-venv/.lock
+    say "installing $lock into $folder"
+    "$chosen" -m venv --clear "$folder"
+    "$folder/bin/python" -m pip install --disable-pip-version-check --quiet --require-hashes --no-deps -r "$lock" </dev/null
+    echo "$wanted" >"$folder/.lock"
 }
 
 peers() {
@@ -135,7 +138,8 @@ programs() {
 
 for step in "$@"; do
     case $step in
-    packages | venv | docs | programs | peers | pgloader) "$step" ;;
+    docs | api-fuzzer) tool_venv "$step" ;;
+    packages | venv | programs | peers | pgloader) "$step" ;;
     chromium) apt_install chromium fonts-inter ;;
     npm) apt_install npm ;;
     *) say "unknown step $step"; exit 2 ;;

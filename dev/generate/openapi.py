@@ -27,12 +27,12 @@ _ERRORS = {
     401: "The token is missing, or Kubernetes rejected it.",
     403: "The caller lacks the required permission.",
     404: "The cluster or the named object does not exist.",
+    409: "The target exists, another operation is running, or the instance is in the wrong state.",
     429: "Too many requests. Wait for the seconds in the Retry-After header.",
     502: "The Kubernetes API server, the monitor, the database or the store is unavailable.",
     504: "The request timed out.",
 }
 _POST_ERRORS = {
-    409: "The target exists, another operation is running, or the instance is in the wrong state.",
     413: "The body is too large.",
     415: "`matriarch serve` accepts only `application/json`.",
     422: "Kubernetes rejected the resource, or another request used the Idempotency-Key.",

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from matriarch import __version__
-from matriarch.cli.commands import backup, doctor, import_settings, insights, inspect, move, restore
+from matriarch.cli.commands import backup, doctor, import_settings, insights, inspect, move, restore, serve
 from matriarch.cli.commands.keys import keys_app
 from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.options import Json, Namespace, wants_json
@@ -44,6 +44,7 @@ for _command in (
     insights.insights,
     doctor.doctor,
     import_settings.import_settings,
+    serve.serve,
 ):
     app.command()(_command)
 

@@ -134,14 +134,14 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> model
         wrong.append("The cluster's backup health is not known yet.")
     if upcoming is not None and datetime.fromisoformat(upcoming[0]) + LATE < now:
         wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not started: check that the operator is running.")
-    success = _occurrence(last.get("lastSuccessAt"), now)
+    success = occurrence(last.get("lastSuccessAt"), now)
     return {
         "healthy": not wrong,
         "message": " ".join(wrong) or backups.get("message") or "",
         "cluster": cluster["metadata"]["name"],
         "namespace": cluster["metadata"]["namespace"],
         "lastSuccess": {**success, "backupId": last.get("lastBackupName")} if success is not None else None,
-        "lastFailure": _occurrence(last.get("lastFailureAt"), now),
+        "lastFailure": occurrence(last.get("lastFailureAt"), now),
         "nextRun": {"at": upcoming[0], "schedule": upcoming[1]} if upcoming is not None else None,
         "walArchive": _wal_archive(archive) if archive is not None else None,
         "conditions": [
@@ -195,7 +195,7 @@ def _migration(obj: Object) -> models.Migration:
     }
 
 
-def _occurrence(at: models.Time | None, now: datetime) -> models.Occurrence | None:
+def occurrence(at: models.Time | None, now: datetime) -> models.Occurrence | None:
     if at is None:
         return None
     return {"at": at, "ageSeconds": max(0, int((now - datetime.fromisoformat(at)).total_seconds()))}

@@ -39,7 +39,7 @@ class BackupResources:
 
 def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: str | None) -> BackupResources:
     """Build the resources, with one schedule per store. `gcs_key` is the content of BACKUP_GCS_KEY_FILE."""
-    cron = _cron(settings.text("BACKUP_SCHEDULE", "0 2 * * *"))
+    cron = parse_cron(settings.text("BACKUP_SCHEDULE", "0 2 * * *"))
     days = settings.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days")
     settings.notes.defaulted.append("The schedule's time zone is UTC (spec.timeZone).")
     secrets: list[Object] = []
@@ -65,7 +65,7 @@ def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: 
     return BackupResources(secrets, spec, schedules)
 
 
-def _cron(text: str) -> str:
+def parse_cron(text: str) -> str:
     fields = _CRON_MACROS.get(text.lower(), text).split()
     if len(fields) == 6 and fields[0].isdecimal():  # node-cron puts the second first.
         fields = fields[1:]

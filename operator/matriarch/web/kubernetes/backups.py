@@ -11,7 +11,7 @@ from matriarch.kube.errors import Conflict
 from matriarch.repository import records
 from matriarch.web import requests
 from matriarch.web.kubernetes.lookup import get_resource
-from matriarch.web.kubernetes.recovery import recovery_sources
+from matriarch.web.kubernetes.recovery import latest_for_target
 from matriarch.web.requests import ResourceRequest
 
 
@@ -51,5 +51,6 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
         )
     backups = await backups_of(kube, namespace, cluster)
     if backup_id == "latest" and "recoveryTarget" in request.given:
-        backups = list(recovery_sources(backups, request.given["recoveryTarget"]))
+        source = await kube.get("DatabaseCluster", namespace, cluster)
+        backup_id = latest_for_target(source, backups, request.given["recoveryTarget"])
     return requests.restore_for(request, cluster, records.find_backup(backup_id, backups)["metadata"]["name"])

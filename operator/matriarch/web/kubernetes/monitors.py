@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import aiohttp
 
 from matriarch.common.documents import from_document
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.kube.client import Object
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER
 from matriarch.repository.records import status as status_of
@@ -60,7 +60,7 @@ class Monitors:
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
 
     async def read(self, kind: type[T], cluster: Object, path: str, access: QueryTextAccess | None = None) -> T:
-        """Return the document at `path`, over TLS if `access` is given. Raises Refused or Unavailable."""
+        """Return the document at `path`, over TLS if `access` is given. Raises Unavailable."""
         instance, host = self._primary(cluster)
         try:
             async with self.slots, asyncio.timeout(TIMEOUT):
@@ -68,7 +68,7 @@ class Monitors:
             document = json.loads(body, parse_constant=lambda _: None)
             if status == 200:
                 return from_document(kind, document)
-            reason, message = str(document["reason"])[:64], str(document["message"])[:1024]
+            message = str(document["message"])[:1024]
         except TimeoutError:
             raise _unavailable(instance, "did not respond in time. Check that no NetworkPolicy blocks it") from None
         except (aiohttp.ClientSSLError, ssl.SSLError):
@@ -77,8 +77,6 @@ class Monitors:
             raise _unavailable(instance, "is not reachable. It may be starting, or monitoring is off") from None
         except (ValueError, KeyError, TypeError, RecursionError):
             raise _unavailable(instance, "sent an invalid or oversized response") from None
-        if status == 400:
-            raise Refused(message, reason=reason)
         raise _unavailable(instance, f"reports: {message.rstrip('.')}")
 
     def _primary(self, cluster: Object) -> tuple[str, str]:

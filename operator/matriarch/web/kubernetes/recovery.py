@@ -5,11 +5,18 @@ The result is as current as the last repository maintenance. `matriarch verify -
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.common.typed_time import to_rfc3339
+from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
+from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Object
+from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository.records import status as status_of
 from matriarch.web import models, responses
 
@@ -36,21 +43,38 @@ def recovery(
     }
 
 
-def recovery_sources(backups: Sequence[Object], target: Object) -> Sequence[Object]:
-    """Return the backups among which `latest` chooses for a recovery target: physical ones that ended before it."""
-    physical = [backup for backup in backups if _is_physical(backup) and _is_good(backup)]
-    if not physical:
-        return backups  # SQLite, or a mistake that the Restore explains
-    try:
-        time = datetime.fromisoformat(target["time"])
-        earlier = [backup for backup in physical if datetime.fromisoformat(status_of(backup)["finishedAt"]) <= time]
-    except (KeyError, TypeError, ValueError):  # another kind of target, or a time that the API server rejects
-        return physical
-    if not earlier:
-        oldest = min(status_of(backup)["finishedAt"] for backup in physical)
-        message = f"No physical backup ended before {target['time']}: choose a time after {oldest}."
-        raise Refused(message, reason="BackupNotFound")
-    return earlier
+def latest_for_target(cluster: Object | None, backups: Sequence[Object], requested: Object) -> str:
+    """Return the Backup that `latest` means with a recovery target. Raises Refused if all ended after the target."""
+    status = status_of(cluster or {})
+    physical = [
+        PhysicalBackup(
+            name=backup["metadata"]["name"],
+            finished=datetime.fromisoformat(status_of(backup)["finishedAt"]),
+            lsn=parse_lsn(status_of(backup).get("lsn") or "0/0"),
+            beside_archive=responses.backup(backup)["store"] == (status.get("walArchive") or {}).get("store"),
+            current_data=status_of(backup).get("systemIdentifier") == status.get("systemIdentifier"),
+        )
+        for backup in backups
+        if _is_physical(backup) and _is_good(backup)
+    ]
+    target = _parse_target(requested)
+    if not physical or target is None:
+        return "latest"  # SQLite, or a mistake that the API server or the Restore explains
+    if (chosen := choose_for_target(physical, target)) is None:
+        oldest = responses.timestamp(min(backup.finished for backup in physical))
+        message = f"No physical backup ended before {target.value}. The oldest ended at {oldest}."
+        raise Refused(message, reason=Reason.TARGET_TOO_EARLY)
+    return chosen.name
+
+
+def _parse_target(requested: Mapping[Any, Any]) -> Target | None:
+    for kind, value in requested.items():
+        with suppress(ValueError):
+            if kind == "to" and value in ("latest", "immediate"):
+                return Target(value)
+            if kind in ("time", "lsn", "xid", "name") and isinstance(value, str):
+                return Target(kind, to_rfc3339(value) if kind == "time" else value)
+    return None
 
 
 def _is_physical(backup: Object) -> bool:

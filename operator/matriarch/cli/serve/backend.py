@@ -1,0 +1,217 @@
+"""The backend of `matriarch serve`. It presents its one database as a cluster in the namespace `local`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
+from functools import partial
+from typing import TypeVar, get_args
+
+from matriarch import __version__
+from matriarch.cli.serve import responses
+from matriarch.cli.serve.backups import SCHEDULE, Backups, StoreContents
+from matriarch.cli.serve.cache import SharedRead
+from matriarch.cli.serve.database import Database
+from matriarch.cli.serve.operations import Operation
+from matriarch.cli.serve.overview import overview
+from matriarch.cli.serve.responses import NAMESPACE
+from matriarch.cli.serve.settings import Settings
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.insights import History, Inspection, Report, Topic
+from matriarch.insights.source import Source
+from matriarch.migrations.database import open_database
+from matriarch.migrations.plan import read_plan
+from matriarch.migrations.source import read_migrations
+from matriarch.web import models
+from matriarch.web.backend import NodeAction, Selection
+from matriarch.web.requests import ResourceRequest
+from matriarch.web.responses import timestamp
+
+T = TypeVar("T")
+STATE_MAX_AGE = 1.0  # seconds
+ANALYSIS_MAX_AGE = 5.0  # seconds
+READ_TIMEOUT = 60.0  # seconds; a shared read may outlast the request that started it
+STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
+
+
+class LocalBackend:
+    def __init__(self, settings: Settings, database: Database, source: Source) -> None:
+        self.name = re.sub(r"[^a-z0-9]+", "-", database.name.lower())[:40].strip("-") or "database"
+        self.repository = Backups(settings, database)
+        self._settings = settings
+        self._database = database
+        self._source = source
+        self._operations = self.repository.operations
+        self._probe = self._share(database.probe, STATE_MAX_AGE)
+        self._migrations = self._share(self._read_migrations, STATE_MAX_AGE)
+        self._report = self._share(source.report, ANALYSIS_MAX_AGE)
+        self._inspections = {
+            topic: self._share(partial(source.inspect, topic), ANALYSIS_MAX_AGE) for topic in get_args(Topic)
+        }
+
+    async def session(self) -> models.Session:
+        return {"mode": "local", "user": None, "namespace": NAMESPACE, "version": __version__}
+
+    async def fleet(self, namespace: str | None) -> models.Fleet:
+        clusters = [(await self.overview(Selection()))["summary"]] if namespace in (None, NAMESPACE) else []
+        return {"allNamespaces": namespace is None, "clusters": clusters}
+
+    async def permissions(self, selection: Selection) -> models.Permissions:
+        self._check(selection)
+        return {
+            "view": True,
+            "queryText": True,
+            "events": True,
+            "backup": not self._settings.backups.lacks_key,
+            "restore": self._settings.allow_restore,
+            "promote": False,
+            "sync": False,
+        }
+
+    async def overview(self, selection: Selection) -> models.Overview:
+        self._check(selection)
+        backups = self._health(await self.repository.contents.get(STORE_PATIENCE))
+        try:
+            return overview(self.name, self._database, await self._probe.get(), backups)
+        except MatriarchError as error:
+            return overview(self.name, self._database, error, backups)
+
+    async def events(self, selection: Selection, limit: int) -> models.Events:
+        self._check(selection)
+        return {"events": list(self._operations.events)[:limit]}
+
+    async def migrations(self, selection: Selection) -> models.Migrations:
+        self._check(selection)
+        found = await self._migrations.get()
+        up_to_date = bool(found) and found[0]["upToDate"]
+        return {"upToDate": up_to_date, "cluster": self.name, "namespace": NAMESPACE, "migrations": found}
+
+    async def backups(self, selection: Selection, limit: int) -> models.Backups:
+        self._check(selection)
+        manifests = (await self._contents()).manifests
+        restores = self._operations.of_kind("Restore")
+        verified = {each.manifest.body.id for each in restores if each.manifest and each.state == "Complete"}
+        stored = [responses.stored_backup(self.name, each, verified=each.body.id in verified) for each in manifests]
+        attempts = [each for each in self._operations.of_kind("Backup") if each.state != "Complete"]
+        by_name = {each["name"]: each for each in (*(responses.backup(self.name, a) for a in attempts), *stored)}
+        found = sorted(by_name.values(), key=lambda each: each["created"] or "", reverse=True)
+        return {"total": len(found), "backups": found[:limit]}
+
+    async def backup_health(self, selection: Selection) -> models.Health:
+        self._check(selection)
+        return self._health(await self.repository.contents.get())
+
+    async def recovery(self, selection: Selection) -> models.Recovery:
+        self._check(selection)
+        policy, times = self._settings.backups, sorted(map(responses.finished, (await self._contents()).manifests))
+        schedules: list[models.Schedule] = []
+        if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
+            schedules.append({
+                "name": SCHEDULE, "cron": policy.cron, "timeZone": "UTC", "suspended": policy.lacks_key,
+                "nextRun": timestamp(next_run),
+            })  # fmt: skip
+        return {
+            "cluster": self.name,
+            "namespace": NAMESPACE,
+            "windows": [],
+            "oldestBackupAt": times[0] if times else None,
+            "newestBackupAt": times[-1] if times else None,
+            "schedules": schedules,
+            "drills": [],
+            "restores": [responses.restore(self.name, each) for each in self._operations.of_kind("Restore")],
+        }
+
+    async def backup(self, namespace: str | None, name: str) -> models.Backup:
+        self._check(Selection(namespace))
+        if (operation := self._operations.find("Backup", name)) is not None:
+            return responses.backup(self.name, operation)
+        for manifest in (await self._contents()).manifests:
+            if responses.backup_name(manifest) == name:
+                return responses.stored_backup(self.name, manifest)
+        raise Refused(f"There is no backup {name[:80]}.", reason="NotFound")
+
+    async def restore(self, namespace: str | None, name: str) -> models.Restore:
+        self._check(Selection(namespace))
+        if (operation := self._operations.find("Restore", name)) is None:
+            raise Refused(f"There was no restore {name[:80]} since the server started.", reason="NotFound")
+        return responses.restore(self.name, operation)
+
+    async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
+        self._check(selection)
+        operation = Operation(
+            request.kind, request.kept_name or request.new_name(self.name, datetime.now(UTC)), request.digest
+        )
+        if request.action == "create":
+            started = self._earlier(request) or self.repository.start_backup(operation, request.given)
+            return responses.backup(self.name, started)
+        if not self._settings.allow_restore:
+            raise Refused("Restores are off: restart `matriarch serve` with --allow-restore.", reason="RestoreDisabled")
+        self.repository.contents.invalidate()  # `latest` must include a backup that another process just took
+        contents = await self._contents()
+        started = self._earlier(request) or self.repository.start_restore(operation, request.given, contents)
+        return responses.restore(self.name, started)
+
+    async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
+        self._check(selection)
+        if self._database.engine == "sqlite":
+            raise Refused(f"{self.name} has engine sqlite, which has no replicas.", reason="UnsupportedByEngine")
+        raise Refused(f"{action} needs a cluster that the operator manages in Kubernetes.", reason="Unsupported")
+
+    async def operation(self, selection: Selection, operation_id: str) -> models.Operation:
+        raise Refused("`matriarch serve` runs no switchovers or synchronizations.", reason="NotFound")
+
+    async def history(self, selection: Selection, seconds: int) -> History:
+        self._check(selection)
+        return await self._source.history(seconds)
+
+    async def report(self, selection: Selection) -> Report:
+        self._check(selection)
+        return await self._report.get()
+
+    async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
+        self._check(selection)
+        return await self._inspections[topic].get()
+
+    async def read_database(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Run `read` unless a restore needs the database. Its errors become Unavailable: no request is at fault."""
+        async with self._database.reading():
+            try:
+                async with asyncio.timeout(READ_TIMEOUT):
+                    return await read()
+            except TimeoutError:
+                raise Unavailable(f"{self._database.address} did not respond within {READ_TIMEOUT:g} s.") from None
+            except MatriarchError as error:
+                raise Unavailable(str(error), reason=getattr(error, "reason", "Unavailable")) from error
+
+    def _share(self, read: Callable[[], Awaitable[T]], max_age: float) -> SharedRead[T]:
+        return SharedRead(lambda: self.read_database(read), max_age)
+
+    def _check(self, selection: Selection) -> None:
+        if selection.namespace not in (None, NAMESPACE) or selection.cluster not in (None, self.name):
+            raise Refused(f"This server has only the cluster {self.name} in namespace {NAMESPACE}.", reason="NotFound")
+
+    def _earlier(self, request: ResourceRequest) -> Operation | None:
+        """Return the operation of an earlier request with the same Idempotency-Key."""
+        operation = self._operations.find(request.kind, request.kept_name)
+        if operation is not None and operation.digest != request.digest:
+            raise Refused("This Idempotency-Key was used by a different request: use a new key.", reason="KeyReused")
+        return operation
+
+    def _health(self, contents: StoreContents) -> models.Health:
+        attempts = self._operations.of_kind("Backup")
+        return responses.backup_health(self.name, contents, attempts, self._settings.backups, datetime.now(UTC))
+
+    async def _contents(self) -> StoreContents:
+        contents = await self.repository.contents.get()
+        if not contents.readable:
+            raise Unavailable(str(contents.problem), reason="StoreUnavailable")
+        return contents
+
+    async def _read_migrations(self) -> list[models.Migration]:
+        if (directory := self._settings.migrations) is None:
+            return []
+        source = await asyncio.to_thread(read_migrations, directory, self._settings.tool)
+        async with open_database(self._settings.url) as database:
+            return [responses.migration(str(directory), await read_plan(database, source), datetime.now(UTC))]

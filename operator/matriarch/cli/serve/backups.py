@@ -1,0 +1,141 @@
+"""Read the store, and start the backups, restores and retention of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.cli.serve.cache import SharedRead
+from matriarch.cli.serve.database import Database, Transfer, refuse_options
+from matriarch.cli.serve.operations import Operation, Operations
+from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository import catalog, expire, names
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import Retention
+from matriarch.repository.stores.factory import open_store
+
+SCHEDULE = "serve"
+"""The schedule's name in manifests. Retention deletes only backups that carry it."""
+STORE_OUTAGE = 3.0  # seconds for which a request retries an unavailable store
+STORE_MAX_AGE = 2.0  # seconds
+
+
+@dataclass(frozen=True, slots=True)
+class StoreContents:
+    manifests: tuple[Manifest, ...] = ()
+    """Newest first."""
+    problem: str | None = None
+    readable: bool = True
+
+
+class Backups:
+    def __init__(self, settings: Settings, database: Database) -> None:
+        self.contents = SharedRead(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE)
+        self.operations = Operations(self.contents.invalidate)
+        self._settings = settings
+        self._database = database
+        self._stop = StopFlag()
+        self.store = open_store(settings.store, self._stop, outage=STORE_OUTAGE)
+        self._manifests: dict[str, Manifest] = {}
+
+    async def close(self) -> None:
+        self._stop.set()
+        await self.operations.cancel()
+
+    def start_backup(self, operation: Operation, options: Mapping[str, Any], *, scheduled: bool = False) -> Operation:
+        """Raises Refused if the options do not apply, there is no key, or another operation is running."""
+        policy = self._settings.backups
+        if options.get("method") == "physical":
+            message = "`matriarch serve` takes logical backups. Use `matriarch backup --method physical` instead."
+            raise Refused(message, reason="Unsupported")
+        common = BackupTask(
+            compression=policy.compress,
+            encryption=policy.encrypt,
+            resource=operation.name,
+            schedule=SCHEDULE if scheduled else None,
+        )
+        task = self._database.backup_task(common, options)
+        if policy.lacks_key:
+            raise Refused(NO_KEY, reason=Reason.KEY_MISSING)
+
+        async def work() -> str:
+            transfer = self._transfer(operation)
+            opened = await self._database.backup(task, transfer)
+            operation.manifest, body = opened.manifest, opened.body
+            if scheduled:
+                await self._apply_retention(transfer)
+            return " ".join([f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings])
+
+        return self.operations.start(operation, work)
+
+    def start_restore(self, operation: Operation, options: Mapping[str, Any], contents: StoreContents) -> Operation:
+        """Raises Refused if the options do not apply, the backup is unknown, or another operation is running."""
+        refuse_options(options, ("backupId", "target"))
+        target = operation.target = options.get("target")
+        if target is not None:
+            self._database.check_copy(target)
+        candidates = [names.BackupCandidate(each.name, each.body.resource) for each in contents.manifests]
+        chosen = names.find(options["backupId"], candidates)
+        manifest = operation.manifest = next(each for each in contents.manifests if each.name == chosen)
+        task = RestoreTask(
+            backup=manifest.body.name,
+            mode="in-place" if target is None else "new",
+            restore_id=f"serve-{names.new_id()}",
+            keep_old=True,
+            manifest_sha256=manifest.sha256,
+            allow_unencrypted=not self._settings.backups.encrypt,
+        )
+
+        async def work() -> str:
+            done = await self._database.restore(task, target, self._transfer(operation))
+            restored = f"Restored {done.backup_name} to {', '.join(done.databases)}."
+            kept = [f"The replaced database is kept as {name}." for name in done.kept]
+            return " ".join([restored, *kept, *operation.tracker.warnings])
+
+        return self.operations.start(operation, work)
+
+    def _transfer(self, operation: Operation) -> Transfer:
+        store = open_store(self._settings.store, operation.stop)
+        return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
+
+    async def _apply_retention(self, transfer: Transfer) -> None:
+        """Delete expired scheduled backups. A failure becomes an event, because the backup itself succeeded."""
+        rules = Retention(days=self._settings.backups.retention_days, schedule=SCHEDULE)
+        subject = f"BackupSchedule/{SCHEDULE}"
+        transfer.tracker.step("Applying retention")
+        try:
+            done = await in_thread(lambda: expire.retain(transfer.store, transfer.keys, rules, None))
+        except MatriarchError as error:
+            self.operations.record(subject, "RetentionFailed", str(error), warning=True)
+            return
+        if done.frozen is not None:
+            self.operations.record(subject, "RetentionOnHold", done.frozen, warning=True)
+        elif done.deleted:
+            self.operations.record(subject, "BackupsExpired", f"Deleted {len(done.deleted)} expired backups.")
+
+    def _read_store(self) -> StoreContents:
+        """List the store. A manifest never changes, so only new ones are downloaded."""
+        known, listed = self._manifests, set[str]()
+
+        def is_new(backup_id: str) -> bool:
+            listed.add(backup_id)
+            return backup_id not in known
+
+        try:
+            self.store.check()
+            new = catalog.read_catalog(self.store, is_new)
+            found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
+            manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
+            self._manifests = {each.body.id: each for each in manifests}
+            if manifests and not catalog.is_complete(self.store, manifests[0]):
+                return StoreContents(manifests, f"The data of {manifests[0].body.name} is missing or has another size.")
+        except MatriarchError as error:
+            return StoreContents(problem=str(error), readable=False)
+        return StoreContents(manifests, str(new.broken[0].error) if new.broken else None)

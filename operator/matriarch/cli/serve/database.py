@@ -1,0 +1,86 @@
+"""What `matriarch serve` needs from a database engine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+from matriarch.web import models
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """The state of a database that responds. The first node is the one at the URL."""
+
+    version: str
+    nodes: list[models.Node]
+    storage: models.Storage
+    mode: str = "alone"
+
+
+@dataclass(frozen=True, slots=True)
+class Transfer:
+    """What a backup or a restore works with."""
+
+    store: Store
+    keys: tuple[Kek, ...] = field(repr=False)
+    tracker: ProgressTracker
+    stop: StopFlag
+
+
+class Database(Protocol):
+    engine: models.Engine
+    name: str
+    address: str
+    """Identifies the database in messages, without user and password."""
+
+    def reading(self) -> AbstractAsyncContextManager[None]:
+        """Surround any other access to the database. Raises Refused while a restore needs it to itself."""
+
+    async def probe(self) -> Probe: ...
+
+    def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
+        """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""
+
+    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest: ...
+
+    def check_copy(self, target: str) -> None:
+        """Raise Refused unless a backup can be restored to a copy with this name."""
+
+    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult: ...
+
+
+def refuse_options(options: Mapping[str, Any], supported: tuple[str, ...]) -> None:
+    """Raise Refused if a request has an option that is not among `supported`."""
+    for name in sorted(options.keys() - {"cluster", "namespace", *supported}):
+        raise Refused(f"`matriarch serve` does not support {name} for this database: omit it.", reason="Unsupported")
+
+
+def node(name: str, node_id: str, role: str) -> models.Node:
+    """Return a running instance about which nothing more is known."""
+    return {
+        "name": name,
+        "nodeId": node_id,
+        "role": role,
+        "state": "running",
+        "ready": True,
+        "upstream": None,
+        "voter": False,
+        "promotable": False,
+        "timeline": None,
+        "lsn": None,
+        "lagBytes": None,
+        "lagSeconds": None,
+        "kubernetesNode": None,
+        "message": None,
+    }

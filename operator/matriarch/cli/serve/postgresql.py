@@ -1,0 +1,123 @@
+"""The PostgreSQL database of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import replace
+from typing import Any
+
+import asyncpg
+
+from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.engines.postgresql.dump import backup
+from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.request import RestoreRequest
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.web import models
+
+PROBE_TIMEOUT = 5.0  # seconds
+MAX_JOBS = 16
+
+_SERVER = """
+    SELECT split_part(current_setting('server_version'), ' ', 1) AS version, pg_is_in_recovery() AS standby,
+           pg_database_size(current_database()) AS size,
+           (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END)::text AS lsn
+"""
+# Without pg_monitor, every column but the name is null.
+_REPLICAS = """
+    SELECT coalesce(nullif(nullif(application_name, ''), 'walreceiver'), host(client_addr), pid::text) AS name,
+           state, sync_state IN ('sync', 'quorum') AS synchronous, replay_lsn::text AS lsn,
+           ($1::text::pg_lsn - replay_lsn)::bigint AS lag_bytes, extract(epoch FROM replay_lag)::float8 AS lag_seconds
+    FROM pg_stat_replication WHERE state IS DISTINCT FROM 'backup' ORDER BY 1
+"""
+
+
+class PostgresDatabase:
+    engine: models.Engine = "postgresql"
+
+    def __init__(self, server: Server) -> None:
+        self.name = server.database or "postgres"
+        self.address = f"{server.address}/{self.name}"
+        self._server = server
+        # As in `matriarch backup --url`, a URL without an application database selects all.
+        self._databases = () if self.name == "postgres" else (self.name,)
+
+    def reading(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    async def probe(self) -> Probe:
+        try:
+            async with (
+                asyncio.timeout(PROBE_TIMEOUT),
+                self._server.session(self.name, name="matriarch serve") as session,
+            ):
+                (server,) = await session.fetch(_SERVER)
+                replicas = await session.fetch(_REPLICAS, server["lsn"])
+                await session.close()  # terminating it would log an error on the server
+        except TimeoutError:
+            raise Unavailable(f"PostgreSQL at {self.address} did not respond within {PROBE_TIMEOUT:g} s.") from None
+        except (asyncpg.PostgresError, asyncpg.InterfaceError, OSError) as error:
+            raise Unavailable(f"Cannot query PostgreSQL at {self.address}: {safe_error_text(error)}") from error
+        own = node(self._server.address, "master-1", "replica" if server["standby"] else "primary")
+        own["lsn"] = server["lsn"]
+        nodes = [own, *(_replica(row, number, own["name"]) for number, row in enumerate(replicas, 1))]
+        mode = "quorum" if any(each["voter"] for each in nodes) else "async" if replicas else "alone"
+        storage: models.Storage = {"volumeBytes": None, "databaseBytes": server["size"], "freeBytes": None}
+        return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode)
+
+    def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
+        refuse_options(options, ("method", "format", "jobs"))
+        form, jobs = options.get("format", task.form), options.get("jobs", task.jobs)
+        if "jobs" in options and (form != "directory" or not 1 <= jobs <= MAX_JOBS):
+            raise Refused(f"jobs must be from 1 to {MAX_JOBS}, and needs the directory format.", reason="BadRequest")
+        return replace(task, databases=self._databases, form=form, jobs=jobs)
+
+    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
+        request = backup.BackupRequest(
+            store=transfer.store,
+            servers=[self._server],
+            prefer="any",
+            key=transfer.keys[0] if task.encryption else None,
+            task=task,
+            tracker=transfer.tracker,
+            stop=transfer.stop,
+        )
+        opened, _ = await backup.backup(request)
+        return opened
+
+    def check_copy(self, target: str) -> None:
+        raise Refused(
+            "`matriarch serve` restores PostgreSQL only in place. For a copy, run `matriarch restore --store STORE "
+            "--to URL` with the URL of another server.",
+            reason="Unsupported",
+        )
+
+    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
+        # Connect to `postgres`, because the application's database may be the one that was lost.
+        server = replace(self._server, settings={**self._server.settings, "dbname": "postgres"})
+        request = RestoreRequest(
+            store=transfer.store,
+            servers=[server],
+            keys=transfer.keys,
+            task=replace(task, databases=self._databases),
+            tracker=transfer.tracker,
+            stop=transfer.stop,
+        )
+        return await restore.restore(request)
+
+
+def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:
+    replica = node(row["name"], f"slave-{number}", "replica")
+    replica["upstream"], replica["voter"], replica["lsn"] = upstream, bool(row["synchronous"]), row["lsn"]
+    if row["state"] not in (None, "streaming"):
+        replica["state"], replica["ready"] = row["state"], False
+    if row["lag_bytes"] is not None:
+        replica["lagBytes"], replica["lagSeconds"] = max(0, row["lag_bytes"]), row["lag_seconds"] or 0.0
+    return replica

@@ -1,0 +1,118 @@
+"""Run the local server with its two background tasks, the backup schedule and the sampling of statistics."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import hashlib
+import logging
+import os
+from pathlib import Path
+
+from aiohttp import web
+
+from matriarch.cli import terminal
+from matriarch.cli.serve.backend import LocalBackend
+from matriarch.cli.serve.database import Database
+from matriarch.cli.serve.guard import only_local_callers
+from matriarch.cli.serve.schedule import run_schedule
+from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.standalone.insights import open_source
+from matriarch.cli.terminal import note, printable
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.insights.source import Source
+from matriarch.web.api import application
+
+SAMPLE_SECONDS = 10.0
+SHUTDOWN_SECONDS = 2.0
+
+log = logging.getLogger(__name__)
+
+
+def run(settings: Settings, port: int) -> None:
+    """Serve until Ctrl-C or SIGTERM, which cancels a running backup or restore."""
+    terminal.run(_serve(settings, port))
+
+
+async def _serve(settings: Settings, port: int) -> None:
+    database = _open_database(settings.url)
+    source = open_source(settings.url, _history_path(database))
+    backend = LocalBackend(settings, database, source)
+    app = application(lambda _: backend, only_local_callers)
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_SECONDS)
+    await runner.setup()
+    try:
+        await _listen(runner, port)
+        _announce(settings, database, backend.repository.store.address, port)
+        with contextlib.suppress(asyncio.CancelledError):  # the normal way to stop
+            await asyncio.gather(
+                _sample_forever(backend, source), run_schedule(backend.repository, settings.backups, backend.name)
+            )
+    finally:
+        await runner.cleanup()
+        await backend.repository.close()
+
+
+def _open_database(url: str) -> Database:
+    """Load only the engine that the URL needs. The database may be missing, since a restore can bring it back."""
+    if is_sqlite_url(url):
+        from matriarch.cli.serve.sqlite import SqliteDatabase
+
+        return SqliteDatabase(sqlite_path(url))
+    from matriarch.cli.serve.postgresql import PostgresDatabase
+    from matriarch.engines.postgresql.server import Server
+
+    return PostgresDatabase(Server.from_url(url))
+
+
+def _history_path(database: Database) -> Path | None:
+    """Return this database's file in the user's state directory, or None to keep the history in memory."""
+    try:
+        folder = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "matriarch"
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except (OSError, RuntimeError) as error:
+        note(f"warning: the metrics history is kept in memory only: {error}")
+        return None
+    return folder / f"history-{hashlib.sha256(os.fsencode(database.address)).hexdigest()[:16]}.db"
+
+
+async def _listen(runner: web.AppRunner, port: int) -> None:
+    for host in ("127.0.0.1", "::1"):
+        try:
+            await web.TCPSite(runner, host, port).start()
+        except OSError as error:
+            # IPv6 may be off. But if another program has the port there, `localhost` could lead to that program.
+            if host == "127.0.0.1" or error.errno == errno.EADDRINUSE:
+                cause = os.strerror(error.errno or 0)
+                message = f"Cannot listen on port {port} of {host}: {cause}. Choose another with --port."
+                raise Refused(message, reason="PortUnavailable") from None
+
+
+def _announce(settings: Settings, database: Database, store: str, port: int) -> None:
+    policy = settings.backups
+    if policy.lacks_key:
+        note(f"warning: no backup can be taken. {NO_KEY}")
+    elif policy.cron is not None:
+        note(printable(f"backing up to {store} at {policy.cron} (UTC), for {policy.retention_days} days"))
+    note(printable(f"serving {database.address} at http://localhost:{port}/; stop with Ctrl-C"))
+
+
+async def _sample_forever(backend: LocalBackend, source: Source) -> None:
+    last_problem = ""
+    while True:
+        try:
+            await backend.read_database(source.sample)
+            last_problem = ""
+        except Refused:
+            pass  # a restore is running
+        except MatriarchError as error:
+            if str(error) != last_problem:
+                backend.repository.operations.record(
+                    f"Database/{backend.name}", "SampleFailed", str(error), warning=True
+                )
+            last_problem = str(error)
+        except Exception:  # a bug in the statistics must not stop the backups
+            log.exception("sampling the database's statistics failed")
+        await asyncio.sleep(SAMPLE_SECONDS)

@@ -1,0 +1,102 @@
+"""The SQLite file of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import apsw
+
+from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
+from matriarch.common.cancellation import in_thread
+from matriarch.common.errors import Refused
+from matriarch.engines.sqlite import backup, database, restore
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.web import models
+
+BUSY_TIMEOUT = 3.0  # seconds
+READERS_TIMEOUT = 30.0  # seconds; longer than any request
+
+
+class SqliteDatabase:
+    engine: models.Engine = "sqlite"
+
+    def __init__(self, path: Path) -> None:
+        self.name = path.stem
+        self.address = str(path)
+        self._path = path
+        self._readers = 0
+        self._replacing = False
+
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[None]:
+        """A restore refuses to replace a file that is open, even in this process."""
+        if self._replacing:
+            raise Refused(f"{self._path.name} is being restored: retry when that is done.", reason="OperationRunning")
+        self._readers += 1
+        try:
+            yield
+        finally:
+            self._readers -= 1
+
+    async def probe(self) -> Probe:
+        return await in_thread(self._probe)
+
+    def _probe(self) -> Probe:
+        with database.open_database(self._path, busy_timeout=BUSY_TIMEOUT) as connection:
+            size = connection.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").get
+            volume = shutil.disk_usage(self._path)
+        storage: models.Storage = {"volumeBytes": volume.total, "databaseBytes": size, "freeBytes": volume.free}
+        return Probe(apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage)
+
+    def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
+        refuse_options(options, ("method",))
+        return task
+
+    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
+        request = backup.BackupRequest(
+            store=transfer.store,
+            path=self._path,
+            key=transfer.keys[0] if task.encryption else None,
+            task=task,
+            tracker=transfer.tracker,
+            stop=transfer.stop,
+        )
+        return await in_thread(lambda: backup.backup(request))
+
+    def check_copy(self, target: str) -> None:
+        path = self._copy_path(target)
+        if len(target) > 63:
+            raise Refused("target must have at most 63 characters.", reason="BadRequest")
+        if os.path.lexists(path):
+            raise Refused(f"{path} already exists: choose another target.", reason="TargetExists")
+
+    def _copy_path(self, target: str) -> Path:
+        return self._path.with_name(f"{target}.db")
+
+    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
+        path = self._path if target is None else self._copy_path(target)
+        request = restore.RestoreRequest(
+            store=transfer.store,
+            path=path,
+            keys=transfer.keys,
+            task=task,
+            tracker=transfer.tracker,
+            stop=transfer.stop,
+        )
+        self._replacing = target is None
+        try:
+            for _ in range(int(READERS_TIMEOUT * 10)):  # after that, the restore reports the file as open
+                if not (self._replacing and self._readers):
+                    break
+                await asyncio.sleep(0.1)
+            return await in_thread(lambda: restore.restore(request))
+        finally:
+            self._replacing = False
