@@ -1,0 +1,44 @@
+# Roles for users of the REST API and the dashboard. Apply them in each namespace with databases, and bind them:
+#   kubectl create serviceaccount support
+#   kubectl create rolebinding support --role=database-viewer --serviceaccount=default:support
+#   kubectl create token support
+
+# Sees everything except query text, and changes nothing.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: database-viewer
+rules:
+  - apiGroups: [matriarch.dev]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations]
+    verbs: [get, list]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
+---
+# In addition to database-viewer: sees the text and plans of queries, without literal values. List the Secret
+# <cluster>-insights of each cluster. Without resourceNames, this Role would expose every Secret in the namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: database-query-reader
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [orders-insights]
+    verbs: [get]
+---
+# In addition to database-viewer: backs up, restores, promotes and synchronizes. Creating Restores and patching clusters
+# let a user replace data, and run any image with any Secret in the namespace. Bind this Role only to accounts that you
+# would give the `edit` role.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: database-operator
+rules:
+  - apiGroups: [matriarch.dev]
+    resources: [backups, restores]
+    verbs: [create]
+  - apiGroups: [matriarch.dev]
+    resources: [databaseclusters]
+    verbs: [patch]

@@ -1,0 +1,122 @@
+"""Health, node IDs and operations, as derived from a DatabaseCluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from matriarch.cli.kubernetes.cluster import WRONG_WHEN_TRUE
+from matriarch.common.errors import Refused
+from matriarch.resources.names import SYNC
+from matriarch.web import health
+from matriarch.web.kubernetes import clusters, operations
+from matriarch.web.kubernetes.monitors import pod_host
+
+NOW = 1_800_000_000_000
+
+
+def cluster(*conditions: tuple[str, str, str], **status: Any) -> dict[str, Any]:
+    """orders-2 is the primary, orders-3 is being cloned, and orders-4 is delayed."""
+    instances = [{"name": f"orders-{n}", "role": "replica", "ready": n != 3, "voter": n < 3} for n in (4, 3, 2, 1)]
+    return {
+        "metadata": {"name": "orders", "namespace": "prod"},
+        "spec": {"storage": {"size": "1.5Gi"}, "replication": {"delayed": [{"instance": "orders-4"}]}},
+        "status": {
+            "primary": "orders-2",
+            "instanceStatuses": instances,
+            "conditions": [{"type": kind, "status": state, "reason": reason} for kind, state, reason in conditions],
+            **status,
+        },
+    }
+
+
+SERVES = ("Available", "True", "PrimaryServes")
+
+
+@pytest.mark.parametrize(
+    ("conditions", "expected"),
+    [
+        ((), "unavailable"),
+        ((SERVES,), "healthy"),
+        ((("Available", "False", "FailingOver"),), "unavailable"),
+        ((("Available", "False", "ReplicaCluster"), ("FollowsSource", "True", "Streaming")), "healthy"),
+        ((("Available", "False", "ReplicaCluster"), ("FollowsSource", "False", "SourceAway")), "degraded"),
+        ((SERVES, ("SyncDegraded", "True", "Alone")), "degraded"),
+        ((SERVES, ("BackupHealthy", "False", "Overdue")), "degraded"),
+        ((SERVES, ("BackupHealthy", "Unknown", "NoBackupYet"), ("Advice", "True", "CpuLimited")), "healthy"),
+    ],
+)
+def test_health(conditions: Any, expected: str) -> None:
+    found = health.database_health(clusters.overview(cluster(*conditions)))
+    assert (found["status"], found["healthy"]) == (expected, expected != "unavailable")
+
+
+def test_a_replica_that_is_not_ready_makes_replication_unhealthy() -> None:
+    overview = clusters.overview(cluster(SERVES))
+    found = health.replication_health(overview)
+    assert (found["healthy"], found["replicas"], found["readyReplicas"], len(found["problems"])) == (False, 3, 2, 1)
+    assert overview["storage"]["volumeBytes"] == 3 << 29
+
+
+def test_the_command_line_marks_the_same_conditions() -> None:
+    assert clusters.PROBLEM_WHEN_TRUE - {"Stalled"} == WRONG_WHEN_TRUE
+
+
+@pytest.mark.parametrize(
+    ("action", "node_id", "expected"),
+    [
+        ("promote", "slave-1", "orders-1"),
+        ("promote", " Replica-1 ", "orders-1"),
+        ("promote", "orders-1", "orders-1"),
+        ("promote", "master-1", "AlreadyPrimary"),
+        ("promote", "slave-2", "ReplicaNotReady"),
+        ("promote", "slave-3", "NeverPrimary"),
+        ("promote", "slave-4", "NotFound"),
+        ("sync", "replica-2", "orders-3"),
+        ("sync", "master-1", "NotReplica"),
+        ("sync", "orders-4", "NotReplica"),
+        ("sync", "", "NotFound"),
+    ],
+)
+def test_a_request_names_an_instance_or_is_refused(action: Any, node_id: str, expected: str) -> None:
+    try:
+        outcome = operations.plan(cluster(), action, node_id, NOW).instance
+    except Refused as error:
+        outcome = error.reason
+    assert outcome == expected
+
+
+def test_an_operation_blocks_the_next_until_it_ends_or_is_ignored() -> None:
+    resource = cluster()
+    request = operations.plan(resource, "sync", "slave-1", NOW)
+    assert operations.parse_id(request.id) == request
+    resource["metadata"]["annotations"] = {SYNC: request.annotation_value}
+
+    def observe(milliseconds: int) -> tuple[str, bool]:
+        try:
+            operations.plan(resource, "sync", "slave-2", NOW + milliseconds)
+        except Refused:
+            return operations.describe(resource, request)["state"], False
+        return operations.describe(resource, request)["state"], True
+
+    assert [observe(1), observe(61_000)] == [("Pending", False), ("Pending", True)]
+    resource["status"]["sync"] = {"request": request.annotation_value, "state": "running"}
+    assert observe(61_000) == ("Running", False)
+    resource["status"]["sync"]["state"] = "done"
+    assert observe(1) == ("Complete", True)
+    with pytest.raises(Refused):
+        operations.describe(resource, operations.parse_id("sync-orders-1-5"))
+
+
+@pytest.mark.parametrize(
+    ("address", "host"),
+    [
+        ("10.244.1.7", "10.244.1.7"),
+        ("fd00:10::7", "[fd00:10::7]"),
+        *((text, None) for text in ("127.0.0.1", "::1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.1.1", "fe80::1")),
+        *((text, None) for text in ("", "localhost", "10.0.0.1:80/x", "2130706433", "fd00::1%eth0", "224.0.0.1")),
+    ],
+)
+def test_only_a_pod_address_becomes_a_host(address: str, host: str | None) -> None:
+    assert pod_host(address) == host

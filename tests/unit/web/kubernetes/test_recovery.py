@@ -1,0 +1,59 @@
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from matriarch.common.errors import Refused
+from matriarch.web.kubernetes import recovery
+
+
+def day(number: int) -> str:
+    return f"2026-03-{number:02}T00:00:00Z"
+
+
+def backup(number: int, method: str = "physical", store: str = "offsite") -> dict[str, Any]:
+    return {
+        "kind": "Backup",
+        "metadata": {"name": f"day-{number}", "namespace": "prod", "creationTimestamp": day(number)},
+        "spec": {"cluster": "orders", "method": method, "store": store},
+        "status": {"phase": "Complete", "finishedAt": day(number)},
+    }
+
+
+def cluster(*gaps: int) -> dict[str, Any]:
+    stores = [{"name": "offsite", "wal": {"gaps": [{"since": day(gap)} for gap in gaps]}}]
+    status = {"walArchive": {"store": "offsite", "lastStoredAt": day(20)}, "backup": {"stores": stores}}
+    return {"metadata": {"name": "orders", "namespace": "prod"}, "status": status}
+
+
+BACKUPS = [backup(1, "logical"), backup(2, store="local"), backup(3), backup(10), backup(12, "logical")]
+
+
+@pytest.mark.parametrize(
+    ("gaps", "windows"), [((), [(3, 20)]), ((5,), [(3, 5), (10, 20)]), ((5, 7, 15), [(3, 5), (10, 15)])]
+)
+def test_a_window_runs_from_a_physical_backup_to_the_next_gap(gaps: Any, windows: Any) -> None:
+    found = recovery.recovery(cluster(*gaps), BACKUPS, [], [])
+    assert found["windows"] == [{"start": day(start), "end": day(end)} for start, end in windows]
+    assert (found["oldestBackupAt"], found["newestBackupAt"]) == (day(1), day(12))
+
+
+@pytest.mark.parametrize(
+    ("target", "chosen"),
+    [
+        ({"time": day(9)}, "day-3"),
+        ({"time": "2026-03-13 10:00:00+00"}, "day-10"),
+        ({"to": "latest"}, "day-10"),
+        ({"time": "yesterday"}, "latest"),
+        ({"time": 5}, "latest"),
+    ],
+)
+def test_latest_can_reach_the_target(target: Any, chosen: str) -> None:
+    assert recovery.latest_for_target(cluster(), BACKUPS, target) == chosen
+
+
+def test_a_target_before_every_backup_is_refused() -> None:
+    with pytest.raises(Refused) as refused:
+        recovery.latest_for_target(None, BACKUPS, {"time": day(1)})
+    assert refused.value.reason == "TargetTooEarly"

@@ -1,0 +1,111 @@
+"""Run `matriarch serve` as a process, and run Schemathesis against a server."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from dev.generate import openapi
+from dev.host import PROJECT
+from dev.kubectl import wait
+from dev.ports import free_port
+from matriarch.web.routes import BACKUPS, ROUTES
+
+KEY = "5f" * 16 + "0123456789abcdef" * 2
+# A plain `pip install .` has none of the operator's dependencies.
+_MAIN = """
+import sys
+sys.modules.update(dict.fromkeys(["kopf", "prometheus_client", "tzdata"]))
+from matriarch.cli.main import main
+main()
+"""
+
+
+@dataclass(frozen=True)
+class Server:
+    port: int
+    log: Path
+
+    def request(self, method: str, path: str, body: object = None, **headers: str) -> http.client.HTTPResponse:
+        sent = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
+        with closing(http.client.HTTPConnection("localhost", self.port, timeout=60)) as connection:
+            connection.request(method, path, None if body is None else json.dumps(body), sent | {"Connection": "close"})
+            return connection.getresponse()
+
+    def call(self, method: str, path: str, body: object = None, **headers: str) -> tuple[int, Any]:
+        with self.request(method, path, body, **headers) as response:
+            return response.status, json.load(response)
+
+    def get(self, path: str) -> Any:
+        status, body = self.call("GET", path)
+        assert status == 200, body
+        return body
+
+    def refusal(self, method: str, path: str, body: object = None, **headers: str) -> tuple[int, str]:
+        status, problem = self.call(method, path, body, **headers)
+        return status, problem.get("reason")
+
+    def finish(self, body: object, expected: str = "Complete", **headers: str) -> Any:
+        """Start a backup or a restore, and poll it until it has ended."""
+        status, started = self.call("POST", BACKUPS, body, **headers)
+        assert status == 202, started
+
+        def ended() -> Any:
+            found = self.get(started["watch"])
+            return found if found["completed"] else None
+
+        result = wait("the end of the operation", ended, timeout=120, show=self.log.read_text)
+        assert result["state"] == expected, result
+        return result
+
+
+def command(folder: Path, *options: str, **variables: str) -> dict[str, Any]:
+    """Return the arguments for `subprocess` that run `matriarch serve` in `folder`."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("BACKUP_")}
+    environment |= {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder / "state")}
+    environment |= {"BACKUP_ENCRYPTION_KEY": KEY, "BACKUP_SCHEDULE": "off", **variables}
+    arguments = [sys.executable, "-c", _MAIN, "serve", "--store", "backups", *options]
+    return {"args": arguments, "env": {name: value for name, value in environment.items() if value}, "cwd": folder}
+
+
+@contextmanager
+def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator[Server]:
+    server = Server(free_port("127.0.0.1"), folder / "serve.log")
+    with server.log.open("w") as log:
+        how = command(folder, "--url", url, "--port", str(server.port), *options, **variables)
+        process = subprocess.Popen(**how, stdout=log, stderr=log)
+    try:
+        output = server.log.read_text
+        wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=60, show=output)
+        assert process.poll() is None, output()
+        yield server
+    finally:
+        process.terminate()
+        code = process.wait(timeout=60)
+    assert code == 0, server.log.read_text()
+    assert "Traceback" not in server.log.read_text()
+
+
+def fuzz(url: str, *options: str) -> None:
+    """Fail if Schemathesis gets a 5xx, or a response that the OpenAPI document does not describe."""
+    subprocess.run(["sh", PROJECT / "dev/setup.sh", "api-fuzzer"], check=True)
+    checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
+    arguments = [
+        PROJECT / "build/api-fuzzer-venv/bin/schemathesis", "run", openapi.PATH, "--url", url, "--checks", checks,
+        "--phases", "coverage,fuzzing", "--seed", "1", "--max-examples", "15", "--generation-database", "none",
+        "--rate-limit", "80/s", "--max-redirects", "0", "--suppress-health-check", "all", "--no-color", *options,
+    ]  # fmt: skip
+    environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+    with tempfile.TemporaryDirectory() as folder:
+        done = subprocess.run(arguments, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-8000:] + done.stderr
+    assert f"Tested: {len(ROUTES)}" in done.stdout, done.stdout
