@@ -58,6 +58,7 @@ nav:
       - wal-archive.md
       - retention.md
       - rest-api.md
+      - serve.md
   - Restore:
       - restore.md
       - restore-in-place.md
