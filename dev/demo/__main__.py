@@ -7,12 +7,13 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from dev import dashboard
 from dev.demo.display import Display
 from dev.demo.story import BACKUP, CLUSTER, COPY, NAME, NAMESPACE, Demo
 from dev.host import DevError
 from dev.kubectl import exports
 
-STEPS = 16
+STEPS = 17
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
@@ -55,6 +56,8 @@ def tell(display: Display, demo: Demo) -> None:
         demo.restore(step)
     with display.step("Comparison of every table with the backup's manifest") as step:
         demo.comparison(step)
+    with display.step("Insights and the dashboard") as step:
+        demo.dashboard(step)
 
 
 def ending(display: Display, demo: Demo) -> None:
@@ -78,6 +81,9 @@ def ending(display: Display, demo: Demo) -> None:
         f"make cluster-down NAME={NAME}   # when you are done",
     ):
         display.say(f"  {line}")
+    display.say(f"\nSign in to the dashboard with the output of `kubectl -n {NAMESPACE} create token {dashboard.ACCOUNT}`.")
+    display.say("Its certificate is self-signed, so the browser will ask you to accept it.")
+    display.say(f"\n{display.paint('Dashboard:', '1')} {demo.dashboard_url}")
 
 
 def main() -> int:

@@ -14,7 +14,7 @@ from pathlib import Path
 from bench.faults import FAULTS, Victim, struck
 from bench.figures import Figures
 from bench.load import Load
-from dev import cluster, install, setup
+from dev import cluster, dashboard, install, setup
 from dev.codepal import schema
 from dev.demo.compare import Compared, compare, uri_by_address
 from dev.demo.display import Step
@@ -46,6 +46,7 @@ class Demo:
     image_names: dict[str, str] = field(init=False)
     s3: S3Server = field(init=False)
     seen: Figures = field(init=False)
+    dashboard_url: str = field(init=False)
 
     @property
     def laptop(self) -> Laptop:
@@ -251,6 +252,13 @@ class Demo:
         ]
         lines += [f"  {one.table:<{width}} {one.rows:>8,} rows  {one.hash}" for one in seen]
         step.result = "\n".join(lines)
+
+    def dashboard(self, step: Step) -> None:
+        """Create an account for the dashboard, and read the cluster's insights with it."""
+        token = dashboard.create_token(self.orders, "admin")
+        self.dashboard_url = dashboard.url(self.orders)
+        report = wait("insights", lambda: dashboard.get(self.orders, token, "insights"), timeout=90, poll=2)
+        step.result = f"{len(report['queries'])} statements analyzed, {len(report['findings'])} findings"
 
 
 def _size(count: int | None) -> str:

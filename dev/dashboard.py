@@ -1,0 +1,54 @@
+"""Reach the dashboard of an operator on the local Kubernetes, whose Services this machine can connect to."""
+
+from __future__ import annotations
+
+import json
+import socket
+import ssl
+from contextlib import closing
+from http.client import HTTPConnection
+
+from dev.install import NAMESPACE
+from dev.kubectl import Object
+from dev.product import Cluster
+
+ACCOUNT = "dashboard"
+SERVICE = "matriarch-web"
+
+
+def url(cluster: Cluster) -> str:
+    """Return the address of the cluster's page."""
+    return f"https://{_address(cluster)}/#/clusters/{cluster.namespace}/{cluster.name}/overview"
+
+
+def get(cluster: Cluster, token: str, path: str) -> Object | None:
+    """Return the REST API's document `/api/database/PATH` for the cluster, or None unless the status is 200."""
+    authority = cluster.kubectl.need("configmap", f"{SERVICE}-ca", NAMESPACE)["data"]["ca.crt"]
+    plain = socket.create_connection((_address(cluster), 443), timeout=70)
+    with closing(HTTPConnection(SERVICE)) as connection:
+        connection.sock = ssl.create_default_context(cadata=authority).wrap_socket(plain, server_hostname=SERVICE)
+        target = f"/api/database/{path}?namespace={cluster.namespace}&cluster={cluster.name}"
+        connection.request("GET", target, headers={"Authorization": f"Bearer {token}"})
+        response = connection.getresponse()
+        return dict(json.load(response)) if response.status == 200 else None
+
+
+def _address(cluster: Cluster) -> str:
+    return str(cluster.kubectl.need("service", SERVICE, NAMESPACE)["spec"]["clusterIP"])
+
+
+def create_token(cluster: Cluster, role: str) -> str:
+    """Give the ServiceAccount `ACCOUNT` the ClusterRole `role` in the cluster's namespace, and return a token of it."""
+    account = {"kind": "ServiceAccount", "name": ACCOUNT, "namespace": cluster.namespace}
+    cluster.kubectl.apply(
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ACCOUNT}},
+        {
+            "apiVersion": "rbac.authorization.k8s.io/v1",
+            "kind": "RoleBinding",
+            "metadata": {"name": f"{ACCOUNT}-{role}"},
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
+            "subjects": [account],
+        },
+        namespace=cluster.namespace,
+    )
+    return cluster.kubectl.run("create", "token", ACCOUNT, "-n", cluster.namespace).strip()
