@@ -81,7 +81,9 @@ def ending(display: Display, demo: Demo) -> None:
         f"make cluster-down NAME={NAME}   # when you are done",
     ):
         display.say(f"  {line}")
-    display.say(f"\nSign in to the dashboard with the output of `kubectl -n {NAMESPACE} create token {dashboard.ACCOUNT}`.")
+    display.say(
+        f"\nSign in to the dashboard with the output of `kubectl -n {NAMESPACE} create token {dashboard.ACCOUNT}`."
+    )
     display.say("Its certificate is self-signed, so the browser will ask you to accept it.")
     display.say(f"\n{display.paint('Dashboard:', '1')} {demo.dashboard_url}")
 

@@ -13,7 +13,8 @@ pytestmark = pytest.mark.timeout(600)
 async def search_without_an_index(connection):
     await connection.execute(
         "DROP TABLE IF EXISTS visits;"
-        "CREATE TABLE visits AS SELECT n AS id, md5(n::text) AS visitor FROM generate_series(1, 100000) n; ANALYZE visits"
+        "CREATE TABLE visits AS SELECT n AS id, md5(n::text) AS visitor FROM generate_series(1, 100000) n;"
+        "ANALYZE visits"
     )
     for number in range(150):
         await connection.execute(f"SELECT id FROM visits WHERE visitor = 'private-{number}'")
