@@ -21,7 +21,7 @@ from dev.s3 import REGION, S3Server
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 KEY = "00" * 32
-DATABASE = "bench"  # a logical backup leaves the database postgres out
+DATABASE = "bench"  # a logical restore never replaces the database postgres
 
 _ROW = 235  # bytes of a row in its page, at most
 _ORDERS = """CREATE TABLE orders (id bigint, customer int, email text, note text, at timestamptz,

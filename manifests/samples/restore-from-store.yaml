@@ -23,6 +23,8 @@ spec:
         name: orders-backup-key
   target:
     cluster: orders
+    # A logical backup's tables from the database postgres go into another database. Default: postgres_restored.
+    # postgresTablesInto: reports
     # The new cluster does not inherit the lost cluster's settings, such as backups. Set them here.
     overrides:
       instances: 3

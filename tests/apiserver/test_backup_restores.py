@@ -55,8 +55,8 @@ def states(restore: Object) -> dict[str, str]:
 async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     await source(world)
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
-    spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again", "overrides": overrides}}
-    await world.make("Restore", "back", spec)
+    target = {"cluster": "again", "overrides": overrides, "postgresTablesInto": "reports"}
+    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
     restore = await world.look("Restore", "back")
     assert states(restore) == {
         "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
@@ -82,7 +82,7 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     assert "ttlSecondsAfterFinished" not in job["spec"]
     told = task_of(job)
     assert told.restore is not None
-    assert told.restore.mode == "new"
+    assert (told.restore.mode, told.restore.renamed) == ("new", {"postgres": "reports"})
     assert told.restore.restore_id == restore["metadata"]["uid"]
     assert told.restore.manifest_sha256 == restore["status"]["checked"]["manifestSha256"]
     assert told.cluster.name == "orders"

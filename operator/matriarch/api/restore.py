@@ -192,6 +192,10 @@ class RestoreTarget(Model):
     """A new name creates a DatabaseCluster. An existing one requires `inPlace`."""
     overrides: Overrides | None = None
     """For a new cluster only."""
+    postgres_tables_into: Annotated[str, Field(min_length=1, max_length=63)] | None = None
+    """The database that receives the tables that a logical backup has from the database `postgres`. Defaults to
+    `postgres_restored`.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = (
         not_backup("self.cluster", ".cluster", lambda t: t.cluster),

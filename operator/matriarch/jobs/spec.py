@@ -95,7 +95,7 @@ class BackupTask:
     method: Literal["logical", "physical"] = "logical"
     pgdata: str | None = None  # physical only: the mount path of the first host's data directory
     max_increments: int | None = None  # physical only: incremental backups per chain; None takes a full backup
-    databases: tuple[str, ...] = ()  # empty: every database that is not a template and not `postgres`
+    databases: tuple[str, ...] = ()  # empty: every database, but `postgres` only if it has users' tables
     form: Literal["plain", "directory"] = field(default="plain", metadata=LEFT_OUT)  # logical only: one object or many
     jobs: int = field(default=2, metadata=LEFT_OUT)  # directory format only: parallel sessions that read rows
     compression: bool = True
@@ -113,6 +113,7 @@ class RestoreTask:
     mode: Literal["new", "in-place"]  # new: databases must be absent or empty; in-place: replaced in one step
     restore_id: str  # the Restore's uid; it names the temporary databases so that a retry finds them
     databases: tuple[str, ...] = ()  # empty: all databases in the backup
+    renamed: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)  # name in the backup → name on the target
     jobs: int | None = field(default=None, metadata=LEFT_OUT)  # directory format only; None: the backup's own value
     keep_old: bool = False  # in-place: keep the replaced database as <name>_before_<id>
     manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status

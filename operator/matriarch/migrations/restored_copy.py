@@ -72,13 +72,14 @@ async def restored_copy(
             allow_unencrypted=allow_unencrypted,
             amcheck=False,
         )
-        await restore(
+        restored = await restore(
             RestoreRequest(store=store, servers=[server.server], keys=keys, task=task, tracker=tracker, stop=stop)
         )
+        (name,) = restored.databases  # The database postgres gets another name.
         parameters = {} if loopback else {"host": str(server.sockets), "port": str(PORT)}
         parameters |= {name: value for name, value in (("schema", schema), ("options", options)) if value}
         host = f"127.0.0.1:{PORT}" if loopback else ""
-        yield f"postgresql://{quote(role, safe='')}@{host}/{quote(database, safe='')}?{urlencode(parameters)}"
+        yield f"postgresql://{quote(role, safe='')}@{host}/{quote(name, safe='')}?{urlencode(parameters)}"
 
 
 async def _start(server: TemporaryServer, opened: OpenedManifest) -> None:

@@ -9,14 +9,11 @@ import sys
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import asyncpg
 import pytest
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.databases import DatabaseInfo
-from matriarch.engines.postgresql.dump import backup
 from matriarch.engines.postgresql.load import restore
 from matriarch.engines.postgresql.load import target as places
 from matriarch.engines.postgresql.load.request import RestoreRequest
@@ -33,7 +30,6 @@ from tests.postgres.backup.bed import (
     do_restore,
     in_loop,
     job_environment,
-    local,
     make_backup,
     rows,
 )
@@ -198,24 +194,6 @@ def test_a_replaced_database_that_no_logical_backup_has_whole_is_kept(
     again = do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, behind_door=True)
     assert (again.kept, again.unsaved) == ((), "")
     assert shop.databases() == ["postgres", "shop", kept]
-
-
-def test_the_database_that_restores_are_led_from_is_refused(
-    shop: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    made, how = local(tmp_path / "own"), {"servers": [shop.server()], "task": {"databases": ("postgres",)}}
-    with pytest.raises(Refused, match="Move your tables"):
-        make_backup(made, shop, **how)
-
-    async def as_before(*_: Any) -> list[DatabaseInfo]:
-        return [DatabaseInfo("postgres", 0)]
-
-    monkeypatch.setattr(backup, "application_databases", as_before)
-    make_backup(made, shop, **how)
-    shop.sql("DROP DATABASE shop")
-    for mode in ("in-place", "new"):
-        with pytest.raises(Refused, match="restores run from it"):
-            do_restore(made, shop, mode=mode, amcheck=False)
 
 
 def test_the_second_run_of_a_finished_restore_only_tells(store: LocalDirectory, shop: Postgres) -> None:

@@ -223,21 +223,6 @@ def test_a_role_that_may_not_read_all_is_told_what_it_lacks(source: Postgres, tm
     assert error.value.reason == "BadSpec"
 
 
-def test_what_a_backup_lacks_is_said(target: Postgres, tmp_path: Path) -> None:
-    target.sql("CREATE DATABASE app", "CREATE DATABASE closed ALLOW_CONNECTIONS false", "CREATE TABLE mine (i int)")
-    store, servers = local(tmp_path / "store"), [target.server()]
-    try:
-        opened = make_backup(store, target, servers=servers)
-        chosen = make_backup(store, target, servers=servers, task={"databases": ("app",)})
-    finally:
-        target.sql("DROP TABLE mine")
-    said = [w for w in opened.body.warnings if "not in the backup" in w]
-    assert len(said) == 2
-    assert "closed" in said[0]
-    assert "public.mine" in said[1]
-    assert not chosen.body.warnings  # who names databases knows
-
-
 def test_rows_that_are_left_to_extensions_are_said(target: Postgres, tmp_path: Path) -> None:
     """As the queues of pgmq and the jobs of pg_cron."""
     target.sql("CREATE DATABASE app")
@@ -258,7 +243,7 @@ def test_rows_that_are_left_to_extensions_are_said(target: Postgres, tmp_path: P
     finally:
         target.sql("DROP EXTENSION pg_stat_statements")
     maintenance, own = (w for w in opened.body.warnings if "not in the backup" in w)
-    assert maintenance.startswith("Tables in the database postgres are not in the backup: public.jobs. ")
+    assert maintenance.startswith("Tables of extensions in the database postgres are not in the backup: public.jobs. ")
     assert own.startswith("Tables in app that belong to extensions are not in the backup: public.queue. ")
 
 

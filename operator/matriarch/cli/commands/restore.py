@@ -184,6 +184,11 @@ def restore(
             server = terminal.call_or_exit(lambda: Server.from_url(to))
             if not database and server.database not in (None, "postgres"):
                 database = [str(server.database)]  # the same rule as for `backup --url`
+            if server.database not in (None, "postgres", *(database or ())):
+                usage(
+                    f"The URL names the database {server.database}, but --database does not. To replace the selected "
+                    "databases, end the URL with /postgres. To restore one under a new name, omit --in-place."
+                )
             what = f"database {', '.join(database)}" if database else "all databases in the backup"
             confirm(f"Replace {what} at {server.address}?", yes=yes)
 

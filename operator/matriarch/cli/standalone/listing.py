@@ -23,6 +23,7 @@ from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump.database import translate_errors
 from matriarch.engines.postgresql.load import loader, restore
+from matriarch.engines.postgresql.load.naming import renamed_by_url
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.engines.sqlite.compare import compare as compare_sqlite
@@ -211,8 +212,10 @@ def verify(
 async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[str]]:
     tracker.step("Comparing", tables_total=opened.details.tables)
     found: dict[str, list[str]] = {}
+    names = [database.name for database in opened.details.databases]
+    renamed = renamed_by_url(server.database, names) if len(names) == 1 else {}  # as `restore --to` does
     for database in opened.details.databases:
-        session: Session = await server.connect(database.name, name="matriarch verify")
+        session: Session = await server.connect(renamed.get(database.name, database.name), name="matriarch verify")
         try:
             with translate_errors():
                 async with session.transaction(isolation="repeatable_read", readonly=True):

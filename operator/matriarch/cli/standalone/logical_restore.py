@@ -13,6 +13,7 @@ from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.jsonclass import encode
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.naming import renamed_by_url
 from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.server import NoDatabase, Server, choose_server
 from matriarch.jobs.spec import RestoreTask
@@ -41,10 +42,13 @@ def restore_to(
         except NoDatabase as error:  # The application's URL names the very database that the restore will create.
             missing = error
         where = await asyncio.to_thread(cluster_store, store, endpoint, stop)
-        if missing is not None:
+        renamed = {}
+        if missing is not None or server.database not in (None, "postgres"):
             opened = await asyncio.to_thread(find_trusted, open_store(where, stop), backup_id, keys, allow_unencrypted)
-            if all(database.name != server.database for database in opened.details.databases):
+            selected = list(dict.fromkeys(databases)) or [database.name for database in opened.details.databases]
+            if missing is not None and (not selected or server.database in (None, "postgres")):
                 raise missing
+            renamed = renamed_by_url(server.database, selected)
             server = replace(server, settings={**server.settings, "dbname": "postgres"})
         request = RestoreRequest(
             store=open_store(where, stop),
@@ -55,6 +59,7 @@ def restore_to(
                 mode="in-place" if in_place else "new",
                 restore_id=f"cli-{new_id()}",
                 databases=tuple(databases),
+                renamed=renamed,
                 keep_old=not drop_old,
                 allow_unencrypted=allow_unencrypted,
                 trust_source=trust_source,
@@ -73,8 +78,8 @@ def restore_to(
         show_json(encode(done))
         return
     show(
-        f"{done.backup_name} is restored: {', '.join(map(terminal.printable, done.databases))}; {done.tables} "
-        f"tables with {done.rows} rows match the backup."
+        f"{done.backup_name} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
+        f"{done.tables} tables with {done.rows} rows match the backup."
     )
     for name in done.kept:
         note(f"the replaced database is kept as {terminal.printable(name)}; drop it when you no longer need it")

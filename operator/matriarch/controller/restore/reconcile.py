@@ -206,10 +206,12 @@ def _restore_job(
     assert source.identity is not None
     status = restore.status
     checked = status.checked or CheckedBackup()
+    into = restore.spec.target.postgres_tables_into
     task = job_spec.RestoreTask(
         backup=status.backup_name or source.backup,
         mode="in-place" if mode is Mode.IN_PLACE else "new",
         restore_id=restore.metadata.uid,
+        renamed={"postgres": into} if into else None,
         manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
         allow_unencrypted=source.place.key is None,
         shipped=litestream_restore.verified_target(restore) if source.shipped else None,

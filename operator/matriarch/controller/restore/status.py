@@ -135,7 +135,7 @@ def _taken(backup: result.BackupResult) -> str:
 
 def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
     """Guess the application's database: the default `app` if the backup has it, otherwise the largest."""
-    found = tuple(found)
+    found = tuple(d for d in found if d.name != "postgres")
     usual = next((d for d in found if d.name == d.owner == "app"), None)
     return usual or max(found, key=lambda d: d.size, default=None)
 

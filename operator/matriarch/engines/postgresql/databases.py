@@ -11,6 +11,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.logical.fingerprint import quote
+from matriarch.engines.postgresql.logical.postgres_database import POSTGRES, has_user_tables
 from matriarch.engines.postgresql.logical.properties import read_properties
 from matriarch.engines.postgresql.server import NoDatabase, Server, ServerFacts, Session
 from matriarch.repository.manifest_body import Database, LargeObjects
@@ -50,24 +51,22 @@ class DatabaseInfo:
     size: int
 
 
-async def application_databases(session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
-    """Return the databases in `wanted`, or by default all except `postgres` and the built-in templates.
+async def application_databases(server: Server, session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
+    """Return the databases in `wanted`. Raises Refused (BadSpec).
 
-    Raises Refused (BadSpec).
+    The default is all but the built-in templates, and `postgres` only if users have tables in it.
     """
-    if "postgres" in wanted:
-        raise Refused(
-            "Logical backups cannot include the database postgres: restores run from it, so it cannot be "
-            "restored. Move your tables to another database with pg_dump.",
-            reason=Reason.BAD_SPEC,
-        )
     rows = await _databases(session)
     found = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
     if wanted:
         if missing := [name for name in wanted if name not in found]:
             raise Refused(f"There is no database {missing[0]} on this server.", reason=Reason.BAD_SPEC)
         return [_loadable(found[name]) for name in wanted]
-    return [_loadable(found[r["name"]]) for r in rows if not r["maintenance"]]
+    if POSTGRES in found:
+        async with server.session(POSTGRES, name="matriarch") as inside:
+            if not await has_user_tables(inside):
+                del found[POSTGRES]
+    return [_loadable(database) for database in found.values()]
 
 
 async def describe_largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
@@ -140,6 +139,25 @@ async def _closed(session: Session) -> list[str]:
     return [row[0] for row in rows]
 
 
+async def refuse_closed(session: Session) -> None:
+    """Raise Refused (DatabaseClosed) if a backup of all databases cannot read one that may have users' tables.
+
+    Templates are exempt, because they are commonly closed to keep them from being changed.
+    """
+    rows = await session.fetch(f"""
+        SELECT datname FROM pg_catalog.pg_database
+        WHERE NOT datallowconn AND NOT datistemplate AND {_MADE} AND datconnlimit <> -2 AND NOT {_OF_A_RESTORE}
+        ORDER BY datname COLLATE "C"
+    """)  # noqa: S608 - made of constants
+    if closed := [row[0] for row in rows]:
+        raise Refused(
+            f"The backup would omit databases that allow no connections: {_format_names(closed)}. To include one, run "
+            f"ALTER DATABASE {quote(closed[0])} ALLOW_CONNECTIONS true. To omit it on purpose, run ALTER DATABASE "
+            f"{quote(closed[0])} IS_TEMPLATE true. A physical backup includes all databases.",
+            reason=Reason.DATABASE_CLOSED,
+        )
+
+
 async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
     """Raise Refused (DatabaseClosed) if the safety backup cannot contain one of the databases to be replaced.
 
@@ -163,15 +181,15 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
         )
 
 
-async def omission_warnings(server: Server, session: Session) -> list[str]:
+async def omission_warnings(server: Server, session: Session, included: Sequence[str]) -> list[str]:
     """Return warnings about apparent application data that a backup of all databases omits."""
     warnings = []
     if closed := await _closed(session):
         warnings.append(f"Databases that allow no connections are not in the backup: {_format_names(closed)}.")
-    if tables := await _maintenance_tables(server):
+    if POSTGRES not in included and (tables := await _extension_tables_in_postgres(server)):
         warnings.append(
-            f"Tables in the database postgres are not in the backup: {_format_names(tables)}. "
-            "Move them to another database."
+            f"Tables of extensions in the database postgres are not in the backup: {_format_names(tables)}. "
+            "Physical backups include them."
         )
     return warnings
 
@@ -287,7 +305,8 @@ def xml_warning(database: str, columns: Sequence[str]) -> str:
     )
 
 
-async def _maintenance_tables(server: Server) -> list[str]:
+async def _extension_tables_in_postgres(server: Server) -> list[str]:
+    """Return the non-empty extension tables whose rows are all the user's, such as the jobs of pg_cron."""
     try:
         session = await server.connect("postgres")
     except Refused:  # The database does not exist, or this role may not connect to it.
@@ -297,12 +316,8 @@ async def _maintenance_tables(server: Server) -> list[str]:
             SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
             JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
             WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
-              AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'matriarch') AND n.nspname !~ '^pg_(toast|temp)'
-              AND (NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
-                               AND d.objid = c.oid AND d.deptype = 'e')
-                   -- All rows of these are the user's, such as the jobs of pg_cron.
-                   OR EXISTS (SELECT FROM pg_catalog.pg_extension, unnest(extconfig, extcondition) AS own (id, which)
-                              WHERE id = c.oid AND which = '' AND pg_catalog.pg_relation_size(c.oid) > 0))
+              AND EXISTS (SELECT FROM pg_catalog.pg_extension, unnest(extconfig, extcondition) AS own (id, which)
+                          WHERE id = c.oid AND which = '' AND pg_catalog.pg_relation_size(c.oid) > 0)
             ORDER BY 1
         """)
     finally:

@@ -20,7 +20,6 @@ from matriarch.engines.postgresql.logical.fingerprint import find_tables, quote
 from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 
-OURS = "matriarch"  # The schema in which restores keep their records, in the database postgres.
 _SHOWN = 100  # Characters of a value that a message shows.
 _AHEAD = 100  # Rows of a query result that are held in memory at once.
 _LET_GO = 10.0  # Seconds to wait beyond a query's own timeout.
@@ -52,7 +51,7 @@ async def count_contents(place: TemporaryServer) -> ContentSummary:
     for name in names:
         session = await place.server.connect(name, name="matriarch drill")
         try:
-            tables += sum(1 for table in await find_tables(session) if table.schema != OURS)
+            tables += len(await find_tables(session))
         finally:
             await session.close(timeout=5)
     if tables == 0:

@@ -16,7 +16,7 @@ import asyncio
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -27,7 +27,9 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.drill import checks, physical
 from matriarch.engines.postgresql.drill.server import TemporaryServer
 from matriarch.engines.postgresql.load import restore
+from matriarch.engines.postgresql.load.naming import default_name
 from matriarch.engines.postgresql.load.request import RestoreRequest
+from matriarch.engines.postgresql.logical.postgres_database import POSTGRES
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec, RestoreTask
 from matriarch.postgres.config.preload import AT_START
@@ -141,7 +143,11 @@ async def _drill(
     clock.step("Amcheck")
     await checks.amcheck(place, task.amcheck, stop)
     clock.step("Querying")
-    await checks.run_queries(place, task.queries)
+    queries = task.queries
+    in_backup = [database.name for database in opened.details.databases]
+    if task.method == "logical" and POSTGRES in in_backup:
+        queries = tuple(replace(query, database=default_name(query.database, in_backup)) for query in queries)
+    await checks.run_queries(place, queries)
     clock.settle()
     # The backup holds everything committed before it began. Later commits come from the WAL.
     made = names.parse_timestamp(opened.body.started)

@@ -23,6 +23,7 @@ from matriarch.engines.postgresql.databases import (
     application_databases,
     omission_warnings,
     privilege_warnings,
+    refuse_closed,
 )
 from matriarch.engines.postgresql.dump import directory_objects
 from matriarch.engines.postgresql.dump.database import dump_database, translate_errors
@@ -159,8 +160,11 @@ async def _attempt(
     try:
         with translate_errors():
             facts = await read_server_facts(session)
-            known = await application_databases(session, task.databases)
-            lacks = [] if task.databases else await omission_warnings(server, session)
+            # A safety backup must not block its restore, which itself refuses to replace a closed database.
+            if not task.databases and prefer != "primary-only":
+                await refuse_closed(session)
+            known = await application_databases(server, session, task.databases)
+            lacks = [] if task.databases else await omission_warnings(server, session, [d.name for d in known])
             lacks += await privilege_warnings(server, [d.name for d in known])
             async with session.transaction(isolation="repeatable_read", readonly=True):
                 roles = await dump_roles(session)
@@ -323,6 +327,9 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
         ]
     if not known:
         warnings.append("The server has no application database; only roles are in the backup.")
+    elif details.databases and details.tables == 0 and not any(d.unlogged_skipped for d in details.databases):
+        empty = ", ".join(d.name for d in details.databases[:5])
+        warnings.append(f"The backup has no tables, because there are none in {empty}.")
     if any(not d.restricted for d in details.databases):
         warnings.append(
             "This pg_dump is too old to restrict psql meta-commands; update to 17.6, 16.10, 15.14 or later."

@@ -34,6 +34,7 @@ from matriarch.engines.postgresql.dump.parallel import TABLES, ParallelDump, pla
 from matriarch.engines.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
 from matriarch.engines.postgresql.logical import extensions, fingerprint, roles
 from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
+from matriarch.engines.postgresql.logical.postgres_database import POSTGRES, Exclusions, find_exclusions
 from matriarch.engines.postgresql.logical.properties import create_section, read_properties
 from matriarch.engines.postgresql.server import Server, ServerFacts, Session, read_server_facts
 from matriarch.repository.manifest_body import Database, Table
@@ -66,7 +67,7 @@ async def dump_database(
     label = f"matriarch backup {secrets.token_hex(6)}"
     session = await server.connect(name, name=label)
     try:
-        with translate_errors():
+        with translate_errors(f"database {name}"):
             before = await read_server_facts(session)
             async with session.transaction(isolation="repeatable_read", readonly=True):
                 await _add_roles(session, packer, roles_made, warn)
@@ -116,6 +117,8 @@ async def _dump(
     properties = await read_properties(session, name, version=facts.version_number)
     size = await session.fetchval("SELECT pg_catalog.pg_database_size(pg_catalog.current_database())")
     installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
+    excluded = await find_exclusions(session) if name == POSTGRES else Exclusions()
+    installed = [extension for extension in installed if extension not in excluded.extensions]
     found = await fingerprint.find_tables(session)
     on_standby = facts.role == "standby"
     # A standby has no rows of unlogged tables, and pg_dump skips them too.
@@ -157,7 +160,8 @@ async def _dump(
 
     most = None if parts is None else TABLES
     apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None else []
-    source, sink = DumpSource(server, name, label, snapshot, properties.encoding, views), Sink(inspect_chunk, take)
+    source = DumpSource(server, name, label, snapshot, properties.encoding, views, excluded.pg_dump_options)
+    sink = Sink(inspect_chunk, take)
     text = (
         SqlDump(source, apart, sink, stop)
         if parts is None
@@ -278,7 +282,7 @@ async def _same_server(session: Session, text: SqlDump) -> None:
 
 
 @contextlib.contextmanager
-def translate_errors() -> Iterator[None]:
+def translate_errors(where: str = "the server") -> Iterator[None]:
     """Translate the errors of our own session into the error classes that determine whether the caller can retry."""
     try:
         yield
@@ -287,6 +291,12 @@ def translate_errors() -> Iterator[None]:
             f"The role cannot read the whole database: {safe_error_text(error)}. It needs pg_read_all_data "
             "and BYPASSRLS.",
             reason=Reason.PERMISSION_DENIED,
+        ) from error
+    except (asyncpg.CharacterNotInRepertoireError, asyncpg.UntranslatableCharacterError) as error:
+        raise Refused(
+            f"A name in {where} cannot be read as UTF-8 ({safe_error_text(error)}). Logical backups do not support "
+            "such names. Rename the table, column or other object, or take a physical backup.",
+            reason=Reason.BAD_SPEC,
         ) from error
     except asyncpg.DataCorruptedError as error:
         raise Corrupt(

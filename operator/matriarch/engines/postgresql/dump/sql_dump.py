@@ -52,7 +52,7 @@ class DumpSource:
     """The database and snapshot to dump.
 
     `label` is the prefix of the sessions' application names. `empty` holds pg_dump patterns for the materialized views
-    that a restore must not refresh.
+    that a restore must not refresh. `exclusions` holds further pg_dump options.
     """
 
     server: Server
@@ -61,6 +61,7 @@ class DumpSource:
     snapshot: str
     encoding: str
     empty: tuple[str, ...] = ()
+    exclusions: tuple[str, ...] = ()
 
 
 class SqlDump:
@@ -212,7 +213,7 @@ def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess
     conninfo, environment = source.server.libpq(source.database, name=label, options=_OPTIONS)
     arguments = ["pg_dump", "--format=plain", "--no-tablespaces", f"--snapshot={source.snapshot}",
                  f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
-                 *(f"--exclude-table-data={view}" for view in source.empty),
+                 *(f"--exclude-table-data={view}" for view in source.empty), *source.exclusions,
                  "--dbname", conninfo]  # fmt: skip
     return Subprocess(arguments, environment | _ZONE, stdout=True)
 

@@ -17,6 +17,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump import directory_objects
 from matriarch.engines.postgresql.load import search_path, target
+from matriarch.engines.postgresql.load.errors import load_error
 from matriarch.engines.postgresql.load.parallel import ParallelLoad
 from matriarch.engines.postgresql.load.target import TargetDatabase
 from matriarch.engines.postgresql.logical import fingerprint, roles
@@ -174,7 +175,7 @@ async def _feed(
         text = child.complaint
         if code == _CONNECTION_LOST:
             raise Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
-        raise Corrupt(f"psql could not load into {database}: {text}", reason=Reason.RESTORE_FAILED)
+        raise load_error(f"psql could not load into {database}", text)
 
 
 class _Splitter:

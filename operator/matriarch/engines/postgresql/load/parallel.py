@@ -20,6 +20,7 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.dump.copy_reader import await_with_check
 from matriarch.engines.postgresql.dump.directory_objects import read
 from matriarch.engines.postgresql.dump.workers import run_in_workers
+from matriarch.engines.postgresql.load.errors import load_error
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.engines.postgresql.subprocesses import Subprocess, tool_version
 from matriarch.repository.manifest import OpenedManifest
@@ -161,7 +162,7 @@ def _in_memory(text: Iterable[bytes]) -> Iterator[int]:
         os.close(file)
 
 
-def _explained(text: str, database: str) -> Corrupt | Unavailable:
+def _explained(text: str, database: str) -> Corrupt | Refused | Unavailable:
     if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
         return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
-    return Corrupt(f"pg_restore failed on {database}: {text}", reason=Reason.RESTORE_FAILED)
+    return load_error(f"pg_restore failed on {database}", text)

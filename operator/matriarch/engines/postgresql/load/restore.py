@@ -26,14 +26,16 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql import databases, subscriptions
 from matriarch.engines.postgresql.amcheck import amcheck
 from matriarch.engines.postgresql.dump import directory_objects
-from matriarch.engines.postgresql.load import disk_space, target, unsaved_objects
+from matriarch.engines.postgresql.load import disk_space, naming, target, unsaved_objects
 from matriarch.engines.postgresql.load.compare import measure
+from matriarch.engines.postgresql.load.errors import load_error
 from matriarch.engines.postgresql.load.loader import check_object, load
 from matriarch.engines.postgresql.load.parallel import check_tool
 from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.load.target import TargetDatabase
 from matriarch.engines.postgresql.logical import extensions, fingerprint
 from matriarch.engines.postgresql.logical.fingerprint import Difference
+from matriarch.engines.postgresql.logical.postgres_database import POSTGRES
 from matriarch.engines.postgresql.logical.properties import last_options
 from matriarch.engines.postgresql.server import (
     Server,
@@ -81,7 +83,14 @@ async def restore(request: RestoreRequest) -> RestoreResult:
             "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
-    wanted = _select_databases(opened, task)
+    wanted = _select_databases(opened, task, request.tracker)
+    names = naming.target_names(
+        [d.name for d in wanted], [d.name for d in opened.details.databases], task.renamed or {}
+    )
+    if POSTGRES in names and POSTGRES not in (task.renamed or {}):
+        request.tracker.warnings.append(
+            f"The tables of the database postgres are restored into {names[POSTGRES]}; postgres itself is unchanged."
+        )
     await asyncio.to_thread(_check_tools, wanted, task)
     if opened.body.directory is not None:
         await asyncio.to_thread(check_tool, opened)
@@ -97,14 +106,14 @@ async def restore(request: RestoreRequest) -> RestoreResult:
         server = replace(server, parameters=restore_parameters(facts.version_number))
         await target.lock(session)
         if (done := await target.finished(session, task.restore_id)) is not None:
-            places = await _plan_targets(session, task, wanted)
+            places = await _plan_targets(session, task, wanted, names)
             return await _settled(request, session, server, places, replace(done, already_done=True))
         if request.behind_door:
-            await databases.refuse_unsaved(session, [d.name for d in wanted])
+            await databases.refuse_unsaved(session, list(names.values()))
         else:
-            await target.reopen_interrupted(session, [d.name for d in wanted])
+            await target.reopen_interrupted(session, list(names.values()))
         await _check_libraries(session, wanted)
-        places = await _plan_targets(session, task, wanted)
+        places = await _plan_targets(session, task, wanted, names)
         if task.mode == "new":
             await _refuse_filled(server, places)
         await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop)
@@ -126,17 +135,26 @@ def _explain(error: Exception) -> MatriarchError:
     state = getattr(error, "sqlstate", None)
     if state is None or state[:2] in _PASSING:
         return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
-    return Corrupt(f"The target rejected a step of the restore: {text}", reason=Reason.RESTORE_FAILED)
+    return load_error("The target rejected a step of the restore", text)
 
 
-def _select_databases(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
+def _select_databases(opened: OpenedManifest, task: RestoreTask, tracker: ProgressTracker) -> list[Database]:
     found = {d.name: d for d in opened.details.databases}
     if missing := [name for name in task.databases if name not in found]:
         raise Refused(
             f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}.",
             reason=Reason.BAD_SPEC,
         )
-    return [found[name] for name in task.databases] if task.databases else list(found.values())
+    if task.databases:
+        return [found[name] for name in dict.fromkeys(task.databases)]
+    # pg_cron is normally installed in postgres. That must not make the other databases impossible to restore.
+    if len(found) > 1 and POSTGRES in found and extensions.BY_NAME in found[POSTGRES].extensions:
+        del found[POSTGRES]
+        tracker.warnings.append(
+            f"The database postgres is not restored, because it has the extension {extensions.BY_NAME}. Load its "
+            "tables by hand (docs/recovery/README.md), or restore a physical backup."
+        )
+    return list(found.values())
 
 
 def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
@@ -169,7 +187,12 @@ async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
     if facts.role != "primary":
         raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
     if not facts.superuser:
-        raise Refused("A restore needs a superuser on the target.", reason=Reason.PERMISSION_DENIED)
+        raise Refused(
+            "A restore needs a superuser on the target, because it recreates roles and ownership and renames "
+            "databases. If the service offers none, restore into a temporary server and copy the database from "
+            "there: see Without a superuser in docs/standalone.md.",
+            reason=Reason.PERMISSION_DENIED,
+        )
     source = int(opened.body.origin.server_version.split(".")[0])
     if facts.version_number // 10000 < source:
         raise Refused(
@@ -197,19 +220,15 @@ async def _check_libraries(session: Session, wanted: list[Database]) -> None:
             )
 
 
-async def _plan_targets(session: Session, task: RestoreTask, wanted: list[Database]) -> list[TargetDatabase]:
+async def _plan_targets(
+    session: Session, task: RestoreTask, wanted: list[Database], names: Mapping[str, str]
+) -> list[TargetDatabase]:
     existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
     places = []
-    if "postgres" in (d.name for d in wanted):  # Only a backup from an older release can contain it.
-        raise Refused(
-            "The database postgres cannot be restored because restores run from it. Select the other "
-            "databases with --database.",
-            reason=Reason.BAD_SPEC,
-        )
     for index, database in enumerate(wanted):
-        temporary, old = target.names_for(task.restore_id, database.name, index)
-        last = last_options(database.properties)
-        places.append(TargetDatabase(database.name, temporary, old, database.name in existing, last))
+        name = names[database.name]
+        temporary, old = target.names_for(task.restore_id, name, index)
+        places.append(TargetDatabase(name, temporary, old, name in existing, last_options(database.properties)))
     return places
 
 
@@ -239,8 +258,11 @@ async def _fill_and_switch(
         by_name = dict(zip([d.name for d in wanted], places, strict=True))
         async with disk_space.stop_when_full(server, request.stop):
             await load(request, server, session, opened, by_name, wanted, made)
-        names = {place.temporary: name for name, place in by_name.items()}
-        disabled = await subscriptions.disable(session, temporary, own=own)
+        names = {place.temporary: place.name for place in places}
+        # A database under a new name is a copy: the original still uses the subscriptions' slots.
+        copies = [place.temporary for name, place in by_name.items() if name != place.name]
+        disabled = await subscriptions.disable(session, copies, own=False)
+        disabled += await subscriptions.disable(session, [t for t in temporary if t not in copies], own=own)
         jobs = directory_objects.jobs(opened, task.jobs)
         tracker.step("Comparing", tables_total=sum(len(d.tables) for d in wanted))
         for database, place in zip(wanted, places, strict=True):
@@ -254,7 +276,7 @@ async def _fill_and_switch(
         result = RestoreResult(
             backup_id=opened.body.id,
             backup_name=opened.body.name,
-            databases=tuple(d.name for d in wanted),
+            databases=tuple(place.name for place in places),
             tables=sum(len(d.tables) for d in wanted),
             rows=sum(t.rows for d in wanted for t in d.tables),
             sequences=sum(len(d.sequences) for d in wanted),

@@ -21,6 +21,7 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.databases import BEFORE, REPLACED, TEMPORARY
 from matriarch.engines.postgresql.logical.fingerprint import literal, quote
+from matriarch.engines.postgresql.logical.postgres_database import has_user_tables
 from matriarch.engines.postgresql.logical.roles import revoke_parameters
 from matriarch.engines.postgresql.server import Server, Session
 from matriarch.jobs.result import RestoreResult
@@ -280,6 +281,8 @@ async def find_object_in(server: Server, database: str) -> str | None:
 
 async def is_new(server: Server, session: Session) -> bool:
     """Return whether all databases are still empty, so that no other application depends on the current roles."""
+    if await has_user_tables(session):
+        return False
     found = await session.fetch(
         "SELECT datname, datallowconn FROM pg_catalog.pg_database "
         "WHERE datname NOT IN ('postgres', 'template0', 'template1')"

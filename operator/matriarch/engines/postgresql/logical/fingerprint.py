@@ -34,12 +34,17 @@ Hashing needs several times that much memory. It fails at 512 MiB, where the tex
 
 PIECE = 1 << 20
 
-_OURS = """
+RESTORE_RECORDS = "matriarch.restores"
+"""The table in the database `postgres` in which restores record their results."""
+
+USER_RELATION = f"""
     n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname !~ '^pg_(toast|temp)'
     AND c.relpersistence <> 't'
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
                     AND d.objid = c.oid AND d.deptype = 'e')
+    AND NOT (pg_catalog.current_database() = 'postgres' AND n.nspname || '.' || c.relname = '{RESTORE_RECORDS}')
 """
+"""SQL condition: pg_class row `c` in pg_namespace row `n` belongs to a user."""
 
 
 LEAVES_CHANGE = """
@@ -119,7 +124,7 @@ async def find_tables(session: Session) -> list[DumpedTable]:
                      WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
                      ORDER BY a.attname COLLATE "C") AS columns
         FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        WHERE c.relkind = 'r' AND {_OURS}
+        WHERE c.relkind = 'r' AND {USER_RELATION}
         ORDER BY n.nspname COLLATE "C", c.relname COLLATE "C"
     """)  # noqa: S608 - made of constants
     return [
@@ -218,7 +223,7 @@ async def read_sequences(session: Session) -> dict[tuple[str, str], tuple[int, i
         SELECT n.nspname AS schema, c.relname AS name, s.seqincrement AS increment
         FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
         JOIN pg_catalog.pg_sequence s ON s.seqrelid = c.oid
-        WHERE c.relkind = 'S' AND {_OURS}
+        WHERE c.relkind = 'S' AND {USER_RELATION}
           AND NOT (c.relpersistence = 'u' AND pg_catalog.pg_is_in_recovery()) -- a standby has nothing of those
     """)  # noqa: S608 - made of constants
     found: dict[tuple[str, str], tuple[int, int, bool]] = {}

@@ -119,7 +119,9 @@ def last_options(properties: Properties) -> str:
 
 def create_section(properties: Properties, name: str) -> str:
     """Return the `create` section of the dump, which makes psql create the database by its real name and connect."""
-    lines = [f"-- Database {name.splitlines()[0] if name else name}", create_sql(properties, name)]
+    lines = [f"-- Database {name.splitlines()[0] if name else name}"]
+    if name != "postgres":  # Every server has that one.
+        lines.append(create_sql(properties, name))
     lines += properties_sql(properties, name)
     if properties.connection_limit != -1 or properties.template:
         lines.append(f"ALTER DATABASE {quote(name)} {last_options(properties)};")
