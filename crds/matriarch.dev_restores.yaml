@@ -1470,6 +1470,12 @@ spec:
                               minLength: 1
                               pattern: ^[a-zA-Z][-a-zA-Z0-9_]*$
                               type: string
+                    postgresTablesInto:
+                      description: The database that receives the tables that a logical backup has from the database `postgres`.
+                        Defaults to `postgres_restored`.
+                      maxLength: 63
+                      minLength: 1
+                      type: string
                 recoveryTarget:
                   description: 'Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
                     replayed. For SQLite, `time` and `to: latest` restore the shipped changes of the source''s cluster.'

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from matriarch.cli.kubernetes.cluster import call
+from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.terminal import note
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -33,7 +33,7 @@ def latest_for_target(cluster: str, namespace: str | None, target: Target) -> st
         note(f"recovery starts from Backup {name}")
         return name
 
-    return call(work, namespace)
+    return kubernetes.call(work, namespace)
 
 
 def _choose(cluster: str, backups: list[Object], cluster_status: Record, target: Target) -> str:
