@@ -90,6 +90,11 @@ async def test_the_advice_replaces_dropped_indexes(codepal, analyze):
     ("query", "kind", "expected"),
     [
         ("SELECT * FROM Session WHERE expires < ? AND userId = ?", "missing-index", ["Session(userId, expires)"]),
+        (
+            "SELECT * FROM Session WHERE expires < ? AND userId = ?",
+            "unindexed-foreign-key",
+            ["APIKey(userId)", "Account(userId)"],
+        ),
         ("DELETE FROM Session WHERE expires < 5", "missing-index", ["Session(expires)"]),
         ("SELECT * FROM User ORDER BY createdAt DESC LIMIT 9", "missing-index", ["User(createdAt)"]),
         ("SELECT * FROM User ORDER BY createdAt DESC LIMIT 9", "full-scan", []),

@@ -28,14 +28,14 @@ def build_report(reader: Reader, queries: Sequence[str]) -> Report:
         tables.update(each.scanned_tables, (index.table for index in each.indexes))
     rows = reader.read(lambda db: {t: collectors.count_rows(db, t, collectors.MAX_COUNTED_ROWS) for t in tables})
 
-    planned = list(rules.plan_findings(advice, rows))
-    advised = {finding.subject for finding in planned}
+    advised = {(index.table, index.columns[0].name) for each in advice for index in each.indexes}
+    unindexed = [key for key in unindexed if advised.isdisjoint((key.table, name) for name in key.columns)]
     findings = [
         *_check_foreign_keys(reader, notes),
         *rules.large_wal(name, file_size(companion(reader.path, "-wal"))),
         *rules.free_pages(name, pages),
-        *planned,
-        *(finding for finding in rules.unindexed_foreign_keys(unindexed, rows) if finding.subject not in advised),
+        *rules.plan_findings(advice, rows),
+        *rules.unindexed_foreign_keys(unindexed, rows),
     ]
     findings.sort(key=lambda finding: finding.severity == "info")
     if len(findings) > MAX_FINDINGS:
