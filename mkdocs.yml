@@ -75,6 +75,7 @@ nav:
       - migrations-kubernetes.md
   - Fix a problem:
       - troubleshooting.md
+      - inspect.md
       - emergencies.md
       - alerts.md
       - insights.md

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 import textwrap
 from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from matriarch.cli.doctor.check import Area, Check
-from matriarch.cli.terminal import printable, show, table
+from matriarch.cli.terminal import note, printable, show, table
 from matriarch.common.errors import MatriarchError
 from matriarch.common.insights import Finding, Inspection, QueryStats, Report, Value
 from matriarch.common.progress import duration, size
@@ -28,6 +29,14 @@ async def with_printable_errors(work: Awaitable[T]) -> T:
     except MatriarchError as error:
         error.args = (printable(str(error)),)
         raise
+
+
+def show_text(text: str, notes: Sequence[str] = ()) -> None:
+    """Print `text`, replacing characters that the locale lacks, and then the notes on standard error."""
+    show(text.encode(sys.stdout.encoding, "replace").decode(sys.stdout.encoding))
+    sys.stdout.flush()
+    for line in notes:
+        note(f"note: {printable(line)}")
 
 
 def show_document(document: Any) -> None:
@@ -58,10 +67,6 @@ def _value(key: str, value: Value) -> str:
 def format_inspection(inspection: Inspection) -> str:
     head = ["INDEXES" if column == "indexBytes" else _label(column).upper() for column in inspection.columns]
     return table(head, (list(map(_value, inspection.columns, row)) for row in inspection.rows))
-
-
-def format_notes(notes: Sequence[str]) -> list[str]:
-    return [f"note: {printable(note)}" for note in notes]
 
 
 def format_report(report: Report) -> str:

@@ -67,7 +67,7 @@ def doctor(
     if as_json:
         out.show_document({"healthy": healthy, "checks": checks})
     else:
-        terminal.show(out.format_diagnosis(diagnosis))
+        out.show_text(out.format_diagnosis(diagnosis))
     if not healthy:
         raise SystemExit(terminal.Exit.DEGRADED)
 

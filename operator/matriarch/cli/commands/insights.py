@@ -46,8 +46,6 @@ def insights(
     if as_json:
         out.show_document(to_document(report))
     else:
-        terminal.show(out.format_report(report))
-        for line in out.format_notes(report.notes):
-            terminal.note(line)
+        out.show_text(out.format_report(report), report.notes)
     if any(finding.severity != "info" for finding in report.findings):
         raise SystemExit(terminal.Exit.DEGRADED)

@@ -39,8 +39,6 @@ def inspect(
     if as_json:
         out.show_document(to_document(inspection))
     else:
-        terminal.show(out.format_inspection(inspection))
-        for line in out.format_notes(inspection.notes):
-            terminal.note(line)
+        out.show_text(out.format_inspection(inspection), inspection.notes)
     if not inspection.healthy:
         raise SystemExit(terminal.Exit.DEGRADED)

@@ -74,7 +74,7 @@ class Monitor:
         return await self._read(Report, "/v1/report", token)
 
     async def report_with_query_text(self) -> Report:
-        """If the caller may not see query text, return the report without it, with a note that says why."""
+        """If the caller may not see query text, return the report without it, with a note on the cause."""
         if self.cluster["spec"].get("engine") == "sqlite":
             return await self.report()
         name = insights_secret(self.cluster["metadata"]["name"])

@@ -18,7 +18,7 @@ from matriarch.insights.postgresql.reader import (
 from matriarch.insights.postgresql.server import Server
 
 MAX_ROWS = 200
-TIME_LIMIT = 20.0  # seconds for amcheck
+TIME_LIMIT = 15.0  # seconds; the REST API waits 20 for a monitor
 
 _SIZE_COLUMNS = ("name", "kind", "sizeBytes")
 _SIZES = f"""

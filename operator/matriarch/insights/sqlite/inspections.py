@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import apsw
 
@@ -82,10 +83,14 @@ def _inspect_integrity(reader: Reader) -> Inspection:
     def has_failed(rows: Iterable[_Row]) -> bool:
         return any(row[1] == "failed" for row in rows)
 
+    # The two checks share the time limit.
     rows: list[_Row] = []
-    for name, check in (("integrity_check", _check_structure), ("foreign_key_check", _check_foreign_keys)):
+    for name, check, share in (
+        ("integrity_check", _check_structure, 0.8),
+        ("foreign_key_check", _check_foreign_keys, 0.2),
+    ):
         try:
-            rows += reader.read(check, is_bad=has_failed)
+            rows += replace(reader, time_limit=reader.time_limit * share).read(check, is_bad=has_failed)
         except (Corrupt, Unavailable) as error:
             rows.append((name, "failed" if isinstance(error, Corrupt) else "skipped", None, str(error)))
     return Inspection("integrity", ("check", "result", "object", "detail"), tuple(rows), not has_failed(rows))

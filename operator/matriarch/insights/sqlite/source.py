@@ -19,7 +19,7 @@ from matriarch.insights.sqlite.reader import Reader, companion, file_size
 
 T = TypeVar("T")
 
-TIME_LIMIT = 20.0  # seconds
+TIME_LIMIT = 15.0  # seconds; the REST API waits 20 for a monitor
 
 
 class SqliteSource:
