@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ssl
 import subprocess
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+import asyncpg
 import pytest
 
 from matriarch.common import pki
@@ -15,7 +17,10 @@ from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.locale import ClusterLocale
 from tests.own_certificates import company_ca, issue
 from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgpooler import Pooler, pair, pooler, service
 from tests.unit.postgres.config.test_client_rules import GOOD
+
+__all__ = ["pair", "pooler", "service"]
 
 ORDER = "SELECT string_agg(x, ' ' ORDER BY x) FROM unnest(ARRAY['apple', 'Banana', 'Äpfel', 'Zebra']) x"
 BY_CODE_POINT, BY_DICTIONARY, SWEDISH = (
@@ -94,7 +99,20 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
     assert one.server.postmaster() == postmaster
 
 
-async def test_lc_collate_sorts_as_it_says_and_other_databases_sort_by_code_point(box: Box) -> None:
+async def test_the_pooler_presents_a_renewed_certificate_and_keeps_its_clients(pooler: Pooler) -> None:
+    client, values = await pooler.connect(), issue(company_ca(), ["db.example.com"])
+    (pooler.folder / "server.crt").write_text(values["tls.crt"])
+    (pooler.folder / "server.key").write_text(values["tls.key"])
+    await pooler.console.query("RELOAD")
+    verifying = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    verifying.check_hostname = False
+    verifying.load_verify_locations(cadata=values["ca.crt"])
+    login = {"user": "app", "password": "secret", "database": "app"}
+    pooler.clients.append(await asyncpg.connect(host="127.0.0.1", port=pooler.port, ssl=verifying, **login))
+    assert [await session.fetchval("SELECT 1") for session in (client, pooler.clients[-1])] == [1, 1]
+
+
+async def test_lc_collate_takes_effect_and_other_databases_sort_by_code_point(box: Box) -> None:
     one = await box.primary()
     await one.sql("CREATE DATABASE us TEMPLATE template0 LC_COLLATE 'en_US.UTF-8'")
     await one.sql("CREATE DATABASE plain TEMPLATE template0")

@@ -49,6 +49,12 @@ def test_it_is_like_the_source_without_the_source_s_life() -> None:
     assert made["metadata"]["annotations"][RESTORED_BY] == "u1"
 
 
+def test_the_pg_hba_rules_are_copied_but_the_certificate_is_not() -> None:
+    source = cluster(pgHba=["host all all all reject"], tls={"secretName": "orders-server"})
+    spec = new_cluster_manifest(restore(), source, CHECKED)["spec"]
+    assert (spec["pgHba"], spec.get("tls")) == (["host all all all reject"], None)
+
+
 def test_priorities_name_the_new_cluster_s_instances() -> None:
     made = new_cluster_manifest(restore(), cluster(), CHECKED)
     assert [p["instance"] for p in made["spec"]["replication"]["priorities"]] == ["again-1", "again-3"]
