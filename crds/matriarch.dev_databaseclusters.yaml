@@ -1786,6 +1786,7 @@ spec:
                         type: object
                         properties:
                           name:
+                            description: The prefix of its metrics.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-zA-Z][a-zA-Z0-9_]*$

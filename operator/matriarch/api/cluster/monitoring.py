@@ -15,6 +15,7 @@ class MetricQuery(Model):
     """A query whose result is exported. Each column that is not a label becomes the metric `<name>_<column>`."""
 
     name: MetricName
+    """The prefix of its metrics."""
     query: Annotated[str, Field(min_length=1, max_length=4096)]
     """One statement. It runs read-only, with the privileges of the application's owner."""
     database: Annotated[str, Field(min_length=1, max_length=63)] | None = None
