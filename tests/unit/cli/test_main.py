@@ -371,13 +371,26 @@ async def test_a_command_that_waits_outlasts_an_api_server_that_is_away(
 @pytest.mark.parametrize(
     ("more", "line"),
     [
-        ({}, "Dumping 5 % 1 GiB"),  # by a Job from before there was an estimate
-        ({"estimatedCompletion": "2026-03-01T14:05:30Z"}, "Dumping 5 % 1 GiB (until about 2026-03-01 14:05 UTC)"),
+        ({}, "Dumping 5 %: 1 GiB"),  # by a Job from before there was an estimate
+        ({"estimatedCompletion": "2026-03-01T14:05:30Z"}, "Dumping 5 %: 1 GiB (until about 2026-03-01 14:05 UTC)"),
     ],
 )
 def test_progress_says_until_when(more: dict[str, str], line: str) -> None:
     progress = {"step": "Dumping", "percent": 5, "message": "1 GiB", **more}
     assert commands.progress_line({"status": {"progress": progress}}) == line
+
+
+@pytest.mark.parametrize(
+    ("progress", "line"),
+    [
+        ({}, "Waiting."),
+        ({"step": "Done"}, "Waiting."),
+        ({"step": "Replaying", "percent": 0}, "Replaying 0 %: Waiting."),
+    ],
+)
+def test_progress_keeps_the_step_and_the_condition_apart(progress: dict[str, Any], line: str) -> None:
+    conditions = [{"type": "Ready", "message": "Waiting."}]
+    assert commands.progress_line({"status": {"progress": progress, "conditions": conditions}}) == line
 
 
 async def test_a_command_that_waits_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:

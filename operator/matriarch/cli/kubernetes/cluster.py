@@ -342,11 +342,14 @@ async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
 def progress_line(obj: Object) -> str:
     """Format a Job's current step and its estimated end. Jobs of older releases report fewer fields."""
     progress = obj.get("status", {}).get("progress") or {}
-    percent = f"{progress['percent']} %" if progress.get("percent") is not None else ""
+    if progress.get("step") == "Done":  # The Job has ended, and the condition reports what follows.
+        progress = {}
+    percent = f" {progress['percent']} %" if progress.get("percent") is not None else ""
+    step = f"{progress.get('step', '')}{percent}".strip()
     message = progress.get("message") or condition(obj, "Ready").get("message", "")
     end = progress.get("estimatedCompletion")
-    until = f"(until about {end[:16].replace('T', ' ')} UTC)" if end else ""
-    return " ".join(t for t in (progress.get("step"), percent, message, until) if t)
+    until = f" (until about {end[:16].replace('T', ' ')} UTC)" if end else ""
+    return ": ".join(text for text in (step, message) if text) + until
 
 
 def _report_result(obj: Object, *, wait: bool, as_json: bool) -> None:
