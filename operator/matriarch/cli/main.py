@@ -11,10 +11,23 @@ from typing import Annotated
 import typer
 
 from matriarch import __version__
-from matriarch.cli.commands import backup, doctor, import_settings, insights, inspect, move, restore, serve
+from matriarch.cli.commands import (
+    backup,
+    completion,
+    connect,
+    doctor,
+    import_settings,
+    insights,
+    inspect,
+    logs,
+    move,
+    report,
+    restore,
+    serve,
+)
 from matriarch.cli.commands.keys import keys_app
 from matriarch.cli.commands.migrate import migrate_app
-from matriarch.cli.options import Json, Namespace, wants_json
+from matriarch.cli.options import ClusterName, Json, Namespace, wants_json
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
 
@@ -44,6 +57,11 @@ for _command in (
     insights.insights,
     doctor.doctor,
     import_settings.import_settings,
+    connect.connect,
+    connect.psql,
+    logs.logs,
+    report.report,
+    completion.completion,
     serve.serve,
 ):
     app.command()(_command)
@@ -51,17 +69,19 @@ for _command in (
 
 @app.command()
 def status(
-    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")],
+    name: ClusterName,
     namespace: Namespace = None,
     output: Json = "text",
+    watch: Annotated[bool, typer.Option("--watch", "-w", help="Keep showing changes until Ctrl-C.")] = False,
 ) -> None:
     """Show cluster health, the primary and the last backup.
 
     Exits with 1 if the cluster is not ready or its backups are unhealthy.
     """
-    from matriarch.cli.kubernetes import cluster
+    from matriarch.cli.kubernetes import cluster, status_watch
 
-    cluster.status(name, namespace, as_json=wants_json(output))
+    show_status = status_watch.watch if watch else cluster.status
+    show_status(name, namespace, as_json=wants_json(output))
 
 
 @app.command("list")
@@ -78,7 +98,7 @@ def list_(
 
 @app.command()
 def promote(
-    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")],
+    name: ClusterName,
     instance: Annotated[str, typer.Argument(help="The instance to promote.")],
     force: Annotated[
         bool,
@@ -106,9 +126,7 @@ def promote(
 
 
 @app.command()
-def switchover(
-    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")], namespace: Namespace = None
-) -> None:
+def switchover(name: ClusterName, namespace: Namespace = None) -> None:
     """Make the best replica the primary.
 
     Exits with 1 if the switchover is rejected or aborted.
@@ -119,9 +137,7 @@ def switchover(
 
 
 @app.command()
-def restart(
-    name: Annotated[str, typer.Argument(help="Name of a DatabaseCluster.")], namespace: Namespace = None
-) -> None:
+def restart(name: ClusterName, namespace: Namespace = None) -> None:
     """Start a rolling restart of a cluster.
 
     Pods are replaced one at a time. The primary is replaced last, after a switchover. The command does not wait.
@@ -139,10 +155,14 @@ def version() -> None:
 
 def main() -> None:
     # An empty argument would select a default: the current directory, any replica or all clusters.
-    if "" in sys.argv[1:]:
+    arguments = sys.argv[1:]
+    if arguments[:1] == ["psql"] and "--" in arguments:  # psql's own options may be empty, such as a separator
+        arguments = arguments[: arguments.index("--")]
+    if "" in arguments:
         usage("An argument is empty. Check for an unset shell variable.")
+    completion.prepare_completion()
     try:
-        app()
+        app(complete_var=completion.COMPLETE_VARIABLE)
     except MatriarchError as error:  # raised before the command's main work, for example by a bad store URL or key file
         fail(error)
 

@@ -8,9 +8,13 @@ from typing import Annotated
 
 import typer
 
+from matriarch.cli.kubernetes.name_completion import complete_cluster
 from matriarch.cli.terminal import usage
 
-Name = Annotated[str | None, typer.Argument(help="Name of a DatabaseCluster.", show_default=False)]
+Name = Annotated[
+    str | None, typer.Argument(help="Name of a DatabaseCluster.", show_default=False, autocompletion=complete_cluster)
+]
+ClusterName = Annotated[str, typer.Argument(help="Name of a DatabaseCluster.", autocompletion=complete_cluster)]
 Namespace = Annotated[
     str | None, typer.Option("--namespace", "-n", help="Defaults to the namespace of the kubeconfig context.")
 ]

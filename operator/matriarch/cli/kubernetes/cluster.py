@@ -10,9 +10,10 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from matriarch.cli import terminal
+from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, table
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
@@ -40,7 +41,7 @@ WRONG_WHEN_TRUE = frozenset(
 
 
 def call(
-    work: Callable[[Kube, str], Awaitable[T]],
+    work: Callable[[PodClient, str], Awaitable[T]],
     namespace: str | None,
     *,
     interrupted: str = "any request already sent to Kubernetes stays in effect",
@@ -48,7 +49,7 @@ def call(
     """Connect to Kubernetes, run `work`, and report API errors in one sentence. Print `interrupted` on Ctrl-C."""
 
     async def whole() -> T:
-        kube = Kube.connect(timeout=15.0)
+        kube = cast(PodClient, PodClient.connect(timeout=15.0))
         try:
             return await work(kube, namespace or kube.namespace)
         except NotFound as error:

@@ -1,0 +1,169 @@
+"""`matriarch connect` and `matriarch psql`: reach a cluster from a laptop, through a tunnel."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import os
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import quote
+
+from matriarch.cli.kubernetes.cluster import call, condition, get_cluster
+from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
+from matriarch.cli.terminal import note, printable, show
+from matriarch.common.errors import Refused
+from matriarch.kube.client import Object
+from matriarch.resources.names import app_secret
+
+# These variables would send psql elsewhere, or override the password or the TLS settings.
+_CONFLICTING = ("PGHOSTADDR", "PGSERVICE", "PGPASSWORD", "PGREQUIRESSL", "PGTARGETSESSIONATTRS", "PGSSLCRL")
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    user: str
+    database: str
+    password: str | None = field(default=None, repr=False)
+    ca: str = ""
+
+    def url(self, port: int) -> str:
+        password = "" if self.password is None else f":{quote(self.password, safe='')}"
+        user, database = quote(self.user, safe=""), quote(self.database, safe="")
+        return f"postgresql://{user}{password}@{HOST}:{port}/{database}?sslmode=require"
+
+
+def require_server(cluster: Object, *, replica: bool) -> None:
+    """Refuse a cluster for which waiting would not help."""
+    name, spec = cluster["metadata"]["name"], cluster["spec"]
+    if spec.get("engine") == "sqlite":
+        raise Refused(
+            f"{name} has engine sqlite, which has no server to connect to. See `matriarch inspect size {name}`, or "
+            "open the file from a Pod that mounts its volume.",
+            reason="UnsupportedByEngine",
+        )
+    if spec.get("hibernate") and condition(cluster, "Ready").get("reason") in ("Hibernated", "Hibernating"):
+        raise Refused(f"{name} is hibernated. Set spec.hibernate to false to start it.", reason="Hibernated")
+    status = cluster.get("status", {})
+    is_replica_cluster = not status.get("primary") and (status.get("replica") or {}).get("designatedPrimary")
+    if is_replica_cluster and not replica:
+        raise Refused(f"{name} is a replica cluster, which has no primary. Add --replica.", reason="NoPrimary")
+    if replica and spec.get("instances") == 1 and not is_replica_cluster:
+        raise Refused(f"{name} has one instance, and no replica. Omit --replica.", reason="NoReplica")
+
+
+async def read_login(kube: PodClient, namespace: str, name: str) -> Login:
+    secret = await kube.get("Secret", namespace, app_secret(name)) or {}
+    data = {key: base64.b64decode(value).decode(errors="replace") for key, value in (secret.get("data") or {}).items()}
+    if not all(data.get(key) for key in ("username", "dbname", "password")):
+        raise Refused(
+            f"The Secret {app_secret(name)} has no credentials yet. See `matriarch status {name}`.", reason="NotFound"
+        )
+    return Login(data["username"], data["dbname"], data["password"], data.get("ca.crt", ""))
+
+
+def connect(name: str, namespace: str | None, *, port: int, replica: bool, show_password: bool, as_json: bool) -> None:
+    async def work(kube: PodClient, here: str) -> None:
+        cluster = await get_cluster(kube, here, name)
+        require_server(cluster, replica=replica)
+        effective = cluster.get("status", {}).get("effective") or {}
+        login = Login(effective.get("owner") or "app", effective.get("database") or "app")
+        if show_password:  # without it, the tunnel needs no access to Secrets
+            login = await read_login(kube, here, name)
+        tunnel = Tunnel(kube, here, name, replica=replica, verbose=True)
+        async with tunnel.listen(port) as bound:
+            if as_json:
+                fields = {"host": HOST, "port": bound, "user": login.user, "database": login.database}
+                fields |= {"password": login.password} if show_password else {}
+                show(json.dumps({**fields, "url": login.url(bound), "instance": tunnel.pod}))
+            else:
+                show(login.url(bound))
+            sys.stdout.flush()
+            note(printable(f"{HOST}:{bound} leads to the {tunnel.role} of {name}, now {tunnel.pod}. Ctrl-C closes it."))
+            if not show_password:
+                note(f"The password is in the Secret {app_secret(name)}. --show-password adds it to the URL.")
+            await asyncio.Event().wait()
+
+    call(work, namespace, interrupted="the local port is closed")
+
+
+def psql(name: str, namespace: str | None, arguments: Sequence[str], *, replica: bool) -> int:
+    """Run the local psql through a tunnel, and return its exit code."""
+
+    async def work(kube: PodClient, here: str) -> int:
+        cluster = await get_cluster(kube, here, name)
+        require_server(cluster, replica=replica)
+        program = shutil.which("psql")
+        if program is None:
+            raise _psql_missing(cluster)
+        login = await read_login(kube, here, name)
+        async with Tunnel(kube, here, name, replica=replica).listen(0) as port:
+            with tempfile.TemporaryDirectory(prefix="matriarch-psql-") as folder:
+                return await _run([program, *arguments], psql_environment(os.environ, login, port, Path(folder)))
+
+    return call(work, namespace, interrupted="the connection is closed")
+
+
+def _psql_missing(cluster: Object) -> Refused:
+    meta, status = cluster["metadata"], cluster.get("status", {})
+    pod, database = status.get("primary") or f"{meta['name']}-1", (status.get("effective") or {}).get("database", "app")
+    shell = f"kubectl exec -it -n {meta['namespace']} {pod} -- psql -h /run/matriarch/pg -U postgres"
+    return Refused(
+        "psql is not on the PATH. Install the PostgreSQL client (`apt install postgresql-client`, `brew install "
+        f"libpq`), use another client with `matriarch connect {meta['name']}`, or open a superuser shell with "
+        f"`{shell} {shlex.quote(database)}`.",
+        reason="ProgramMissing",
+    )
+
+
+def psql_environment(inherited: Mapping[str, str], login: Login, port: int, folder: Path) -> dict[str, str]:
+    """Write the password and the CA to the private `folder`, and return the variables that make psql use them.
+
+    Unlike PGPASSWORD, a password file is not sent to another server after `\\connect`.
+    """
+    fields = (text.replace("\\", "\\\\").replace(":", "\\:") for text in (login.user, login.password or ""))
+    passwords, ca = folder / "pgpass", folder / "ca.crt"
+    passwords.touch(mode=0o600)
+    passwords.write_text(f"{HOST}:{port}:*:{':'.join(fields)}\n", encoding="utf-8")
+    ca.write_text(login.ca, encoding="utf-8")
+    return {
+        "PGSSLCERT": str(folder / "none"),  # the server would reject the user's default client certificate
+        **{key: value for key, value in inherited.items() if key not in _CONFLICTING},
+        "PGHOST": HOST,
+        "PGPORT": str(port),
+        "PGUSER": login.user,
+        "PGDATABASE": login.database,
+        "PGPASSFILE": str(passwords),
+        "PGSSLMODE": "verify-ca",  # the certificate has only in-cluster names
+        "PGSSLROOTCERT": str(ca),
+        "PGGSSENCMODE": "disable",
+    }
+
+
+async def _run(command: Sequence[str], environment: Mapping[str, str]) -> int:
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+    # The terminal sends Ctrl-C to psql too, which then needs the tunnel to cancel its query.
+    loop.add_signal_handler(signal.SIGINT, lambda: None)
+    loop.add_signal_handler(signal.SIGHUP, task.cancel)  # remove the password file when the terminal is closed
+    try:
+        process = await asyncio.create_subprocess_exec(*command, env=environment)
+    except OSError as error:
+        raise Refused(f"Cannot run {command[0]}: {error.strerror}.", reason="ProgramMissing") from error
+    try:
+        code = await process.wait()
+    except asyncio.CancelledError:
+        with contextlib.suppress(ProcessLookupError, TimeoutError):
+            process.terminate()
+            await asyncio.wait_for(process.wait(), 5)
+        raise
+    return code if code >= 0 else 128 - code

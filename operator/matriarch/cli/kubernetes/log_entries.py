@@ -1,0 +1,96 @@
+"""Parse and format the lines of a Pod's log: JSON from current images, and text from older ones and from sidecars."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from matriarch.cli.terminal import printable
+from matriarch.common.errors import Refused
+from matriarch.common.typed_time import to_rfc3339
+
+LEVELS = ("debug", "info", "warning", "error", "critical")
+_LEVEL_NAMES = {"warn": "warning", "fatal": "error", "panic": "critical", "log": "info", "notice": "info"}
+_LEVEL_WORD = re.compile(r"\b(DEBUG|INFO|LOG|NOTICE|WARN|WARNING|ERROR|FATAL|PANIC|CRITICAL)\d?\b")
+_CONTINUATION = re.compile(r"\s|.{0,200}?\b(DETAIL|HINT|QUERY|CONTEXT|STATEMENT|LOCATION):  ")
+_DETAILS = ("detail", "hint", "context", "internalQuery", "statement", "trace")
+_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    time: datetime
+    """When the node received the line."""
+    pod: str
+    container: str
+    level: str
+    message: str
+    fields: Mapping[str, Any] | None = None
+    """The whole object, if the line is JSON with a message."""
+
+    def document(self) -> dict[str, Any]:
+        time = self.time.isoformat(timespec="milliseconds")
+        own = {"time": time, "pod": self.pod, "container": self.container, "level": self.level, "message": self.message}
+        return own | {key: value for key, value in (self.fields or {}).items() if key not in own}
+
+
+def level_named(word: str) -> str | None:
+    word = word.strip().lower()
+    return word if word in LEVELS else _LEVEL_NAMES.get(word)
+
+
+def parse_entry(line: str, pod: str, container: str, previous: Entry | None) -> Entry:
+    """Parse a line that starts with the kubelet's timestamp. A continuation of `previous` gets its level."""
+    stamp, _, text = line.partition(" ")
+    try:
+        time = datetime.fromisoformat(stamp).astimezone(UTC)
+    except ValueError:  # a message of the kubelet itself
+        time, text = previous.time if previous else datetime.now(UTC), line
+    text = text.removesuffix("\r")
+    try:
+        fields = json.loads(text) if text.startswith("{") else None
+    except (ValueError, RecursionError):
+        fields = None
+    if fields is not None and isinstance(message := fields.get("message", fields.get("msg")), str):
+        return Entry(time, pod, container, level_named(str(fields.get("level"))) or "info", message, fields)
+    word, continuation = _LEVEL_WORD.search(text, 0, 200), _CONTINUATION.match(text)
+    if word is None and (cut := re.match(r'\{"time": "[^"]*", "level": "(\w+)"', text)):  # an overlong JSON line
+        return Entry(time, pod, container, level_named(cut[1]) or "info", text)
+    if previous is not None and continuation and (word is None or word.start() >= continuation.end()):
+        return Entry(time, pod, container, previous.level, text)
+    return Entry(time, pod, container, (level_named(word[1]) if word else None) or "info", text)
+
+
+def format_entry(entry: Entry) -> str:
+    """Format an entry for a terminal. Further lines are indented, so that a message cannot imitate an entry."""
+    fields = entry.fields or {}
+    source = str(fields.get("logger") or entry.container).removeprefix("matriarch.")
+    if "user" in fields:
+        source += f" {fields['user']}@{fields.get('database', '')}"
+    code = f" [{fields['sqlstate']}]" if "sqlstate" in fields else ""
+    time = entry.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    parts = [f"{time} {entry.pod} {entry.level.upper():<7} {source}: {entry.message}{code}"]
+    parts += [f"{key}: {fields[key]}" for key in _DETAILS if fields.get(key)]
+    return "\n    ".join(printable(line.expandtabs(4)) for part in parts for line in part.rstrip().split("\n"))
+
+
+def parse_since(text: str, now: datetime) -> datetime:
+    """Parse a duration such as `1h30m`, or a time with its zone."""
+    duration = text.replace(" ", "").lower()
+    try:
+        if re.fullmatch(r"(\d+(\.\d+)?[smhd])+", duration):
+            parts = re.findall(r"([\d.]+)([smhd])", duration)
+            return now - timedelta(seconds=sum(float(number) * _SECONDS[unit] for number, unit in parts))
+        if (time := datetime.fromisoformat(to_rfc3339(text))).tzinfo is not None:
+            return time.astimezone(UTC)
+    except (ValueError, OverflowError):
+        pass
+    raise Refused(
+        f"--since must be a duration such as 10m, 2h or 1d, or a time with a zone such as '2026-03-01 14:05 UTC', "
+        f"not {printable(text)}.",
+        reason="Usage",
+    )

@@ -1,0 +1,49 @@
+"""`matriarch status --watch`. It polls, because a watch would hide an outage of the API server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from datetime import UTC, datetime
+
+from matriarch.cli.kubernetes.cluster import call, get_cluster, render_status
+from matriarch.cli.terminal import note, printable, show
+from matriarch.common.errors import Unavailable
+from matriarch.kube.client import Kube
+
+INTERVAL = 1.0  # seconds
+_CLEAR_SCREEN = "\x1b[H\x1b[J"
+
+
+def watch(name: str, namespace: str | None, *, as_json: bool) -> None:
+    redraw = not as_json and sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
+
+    async def work(kube: Kube, here: str) -> None:
+        await watch_status(kube, here, name, as_json=as_json, redraw=redraw)
+
+    call(work, namespace, interrupted="nothing was changed")
+
+
+async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, redraw: bool) -> None:
+    """Redraw the status, or print it whenever it changes. Raise Refused when the cluster is deleted."""
+    began, shown, failing = datetime.now(UTC), None, False
+    while True:
+        try:
+            cluster, failing = await get_cluster(kube, namespace, name), False
+        except Unavailable as error:
+            if shown is None:
+                raise
+            if not failing:
+                note(printable(f"{error}; retrying, the status above may be outdated"))
+            failing = True
+        else:
+            # With a fixed time, the growing age of the last backup is not a change.
+            state, now = json.dumps(cluster) if as_json else render_status(cluster, began), datetime.now(UTC)
+            if redraw or state != shown:
+                heading = f"{_CLEAR_SCREEN if redraw else ''}{now:%Y-%m-%d %H:%M:%S} UTC"
+                show(state if as_json else f"{heading}\n{render_status(cluster, now)}\n")
+                sys.stdout.flush()
+            shown = state
+        await asyncio.sleep(INTERVAL)

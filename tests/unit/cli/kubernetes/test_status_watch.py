@@ -1,0 +1,31 @@
+"""`matriarch status --watch`."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from matriarch.cli.kubernetes import status_watch
+from matriarch.common.errors import Refused
+from tests.unit.cli.kubernetes.api_server import ApiServer, until
+
+
+async def test_changes_are_printed_once_until_the_cluster_is_deleted(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(status_watch, "INTERVAL", 0.001)
+    cluster = {"metadata": {"name": "orders"}, "status": {"primary": "orders-1"}}
+    api = ApiServer(objects={"databaseclusters": [cluster]})
+    async with api.client() as kube:
+        watching = asyncio.create_task(status_watch.watch_status(kube, "default", "orders", as_json=True, redraw=False))
+        for statuses, primary in (({}, "orders-1"), ({"orders": 503}, "orders-1"), ({}, "orders-2")):
+            api.statuses, api.requests, cluster["status"]["primary"] = statuses, [], primary
+            await until(lambda: len(api.requests) > 2)
+        api.objects.clear()
+        with pytest.raises(Refused):
+            await asyncio.wait_for(watching, 20)
+    printed = capsys.readouterr()
+    assert [json.loads(line)["status"]["primary"] for line in printed.out.splitlines()] == ["orders-1", "orders-2"]
+    assert len(printed.err.splitlines()) == 1
