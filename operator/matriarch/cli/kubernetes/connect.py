@@ -51,7 +51,7 @@ def require_server(cluster: Object, *, replica: bool) -> None:
             "open the file from a Pod that mounts its volume.",
             reason="UnsupportedByEngine",
         )
-    if spec.get("hibernate") and condition(cluster, "Ready").get("reason") in ("Hibernated", "Hibernating"):
+    if spec.get("hibernate") and condition(cluster, "Hibernated"):  # it is False while the instances stop
         raise Refused(f"{name} is hibernated. Set spec.hibernate to false to start it.", reason="Hibernated")
     status = cluster.get("status", {})
     is_replica_cluster = not status.get("primary") and (status.get("replica") or {}).get("designatedPrimary")

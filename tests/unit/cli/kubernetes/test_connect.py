@@ -10,7 +10,7 @@ import pytest
 from matriarch.cli.kubernetes.connect import Login, psql_environment, require_server
 from matriarch.common.errors import Refused
 
-HIBERNATED = {"conditions": [{"type": "Ready", "reason": "Hibernated"}]}
+HIBERNATED = {"conditions": [{"type": "Hibernated", "status": "True"}]}
 FOLLOWING = {"replica": {"designatedPrimary": "orders-1"}}
 
 
