@@ -39,6 +39,7 @@ nav:
       - connect.md
       - pooler.md
       - operations.md
+      - customization.md
       - storage.md
       - monitoring.md
       - security.md

@@ -143,6 +143,9 @@ spec:
                 - fieldPath: .pooler
                   message: 'pooler does not apply to engine sqlite, because SQLite has no server: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.pooler))'
+                - fieldPath: .services
+                  message: 'services does not apply to engine sqlite, because SQLite has no server: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.services))'
                 - fieldPath: .backup.walArchive
                   message: 'backup.walArchive does not apply to engine sqlite, because it archives PostgreSQL''s WAL: remove
                     it'
@@ -571,6 +574,15 @@ spec:
                   message: 'parameter syslog_split_messages is managed by Matriarch: logs go to the container''s output. Remove
                     it from parameters'
                   rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_split_messages)'
+                - fieldPath: .env
+                  message: 'env cannot set LANG, PATH, HOME, TMPDIR, or names that begin with MATRIARCH_, PG, PYTHON, LD_,
+                    LC_ or KUBERNETES_, because the operator''s programs depend on them: remove the variable'
+                  rule: '!has(self.env) || self.env.all(v, v.name == ''MATRIARCH_LOG_LEVEL'' || !v.name.matches(''^(MATRIARCH_.*|PG[A-Z].*|PYTHON.*|LD_.*|LC_.*|KUBERNETES_.*|LANG|PATH|HOME|TMPDIR)$''))'
+                - fieldPath: .sidecars
+                  message: 'a sidecar mounts a volume that spec.volumes does not list: add it there; the instance''s own volumes
+                    cannot be mounted'
+                  rule: '!has(self.sidecars) || self.sidecars.all(s, !has(s.volumeMounts) || s.volumeMounts.all(m, has(self.volumes)
+                    && self.volumes.exists(v, v.name == m.name)))'
               properties:
                 engine:
                   description: Defaults to `postgresql`. `sqlite` keeps one file on a volume that the application shares.
@@ -1024,10 +1036,6 @@ spec:
                       message: 'size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include
                         a unit, as in 10Gi'
                       rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
-                    - message: 'storageClassName cannot change, because volumes keep their class: put the old value back,
-                        or restore a backup into a new cluster'
-                      rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) ||
-                        self.storageClassName == oldSelf.storageClassName)
                   properties:
                     size:
                       description: Volume size. It cannot shrink.
@@ -1036,7 +1044,7 @@ spec:
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
                     storageClassName:
-                      description: Defaults to the default StorageClass. Immutable.
+                      description: Defaults to the default StorageClass. Immutable once a volume is bound.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -1871,6 +1879,455 @@ spec:
                   additionalProperties:
                     maxLength: 1024
                     type: string
+                metadata:
+                  description: Labels and annotations for the cluster's objects. Later entries win. A change restarts nothing.
+                  maxItems: 8
+                  type: array
+                  x-kubernetes-list-type: atomic
+                  items:
+                    description: Labels and annotations for some of the cluster's objects.
+                    type: object
+                    x-kubernetes-validations:
+                      - message: 'a key is invalid: use the form example.com/team'
+                        rule: (!has(self.labels) || self.labels.all(k, k.matches('^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                          && (!has(self.annotations) || self.annotations.all(k, k.matches('^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
+                      - message: 'a key is reserved (see docs/customization.md): remove it'
+                        rule: (!has(self.labels) || self.labels.all(k, !k.matches('^((matriarch.dev|batch.kubernetes.io)/.*|app.kubernetes.io/(name|instance|component|managed-by)|sidecar.istio.io/inject|istio.io/dataplane-mode|pod-template-hash|job-name|controller-uid)$')))
+                          && (!has(self.annotations) || self.annotations.all(k, !k.matches('^(matriarch.dev/|linkerd.io/inject$|argocd.argoproj.io/sync-options|(pv|volume|volume.beta).kubernetes.io/|.*security.(alpha|beta).kubernetes.io/|k8s.v1.cni.cncf.io/)')))
+                    properties:
+                      kinds:
+                        description: Defaults to all four. `Pod` covers instances, poolers and Jobs.
+                        maxItems: 4
+                        minItems: 1
+                        type: array
+                        x-kubernetes-list-type: set
+                        items:
+                          enum:
+                            - Pod
+                            - Service
+                            - PersistentVolumeClaim
+                            - Secret
+                          type: string
+                      service:
+                        description: Restricts the entry to the Service `<cluster>-<service>`.
+                        enum:
+                          - rw
+                          - ro
+                          - r
+                          - pooler-rw
+                          - pooler-ro
+                        type: string
+                      labels:
+                        description: Labels to add.
+                        maxProperties: 32
+                        type: object
+                        additionalProperties:
+                          maxLength: 63
+                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                          type: string
+                      annotations:
+                        description: Annotations to add.
+                        maxProperties: 32
+                        type: object
+                        additionalProperties:
+                          maxLength: 4096
+                          type: string
+                services:
+                  description: The types of single Services.
+                  maxItems: 5
+                  type: array
+                  x-kubernetes-list-map-keys:
+                    - name
+                  x-kubernetes-list-type: map
+                  items:
+                    description: The settings of the Service `<cluster>-<name>`.
+                    required:
+                      - name
+                    type: object
+                    x-kubernetes-validations:
+                      - fieldPath: .loadBalancerSourceRanges
+                        message: 'loadBalancerSourceRanges restricts only a load balancer: set type: LoadBalancer, or remove
+                          it'
+                        rule: '!has(self.loadBalancerSourceRanges) || (has(self.type) && self.type == ''LoadBalancer'')'
+                    properties:
+                      name:
+                        description: The end of the Service's name.
+                        enum:
+                          - rw
+                          - ro
+                          - r
+                          - pooler-rw
+                          - pooler-ro
+                        type: string
+                      type:
+                        description: Defaults to `ClusterIP`.
+                        enum:
+                          - ClusterIP
+                          - NodePort
+                          - LoadBalancer
+                        type: string
+                      loadBalancerSourceRanges:
+                        description: Client networks that the load balancer admits, such as `203.0.113.0/24`. Defaults to
+                          all.
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-list-type: atomic
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                env:
+                  description: Environment variables of instances and Jobs, such as `HTTPS_PROXY`. A change causes a rolling
+                    update.
+                  maxItems: 32
+                  type: array
+                  x-kubernetes-list-map-keys:
+                    - name
+                  x-kubernetes-list-type: map
+                  items:
+                    description: An environment variable, as in a Pod.
+                    required:
+                      - name
+                    type: object
+                    properties:
+                      name:
+                        description: The name.
+                        maxLength: 128
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      value:
+                        description: The value.
+                        maxLength: 8192
+                        type: string
+                      valueFrom:
+                        description: Where the value comes from.
+                        type: object
+                        x-kubernetes-validations:
+                          - message: 'valueFrom needs one source: set either secretKeyRef or configMapKeyRef'
+                            rule: has(self.secretKeyRef) != has(self.configMapKeyRef)
+                        properties:
+                          secretKeyRef:
+                            description: A key of an object in the same namespace.
+                            required:
+                              - name
+                              - key
+                            type: object
+                            properties:
+                              name:
+                                description: The object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                type: string
+                              key:
+                                description: The key.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                          configMapKeyRef:
+                            description: A key of an object in the same namespace.
+                            required:
+                              - name
+                              - key
+                            type: object
+                            properties:
+                              name:
+                                description: The object.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                type: string
+                              key:
+                                description: The key.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                sidecars:
+                  description: Extra containers of each instance. A change causes a rolling update.
+                  maxItems: 4
+                  type: array
+                  x-kubernetes-list-map-keys:
+                    - name
+                  x-kubernetes-list-type: map
+                  items:
+                    description: A container beside each instance. It runs as user 999, without privileges or a ServiceAccount
+                      token.
+                    required:
+                      - name
+                      - image
+                    type: object
+                    x-kubernetes-validations:
+                      - fieldPath: .name
+                        message: 'the operator''s containers are named postgres, sqlite, litestream, copy-litestream: choose
+                          another name'
+                        rule: '!(self.name in [''postgres'', ''sqlite'', ''litestream'', ''copy-litestream''])'
+                    properties:
+                      name:
+                        description: The container's name.
+                        maxLength: 50
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                      image:
+                        description: The image.
+                        maxLength: 512
+                        minLength: 1
+                        type: string
+                      command:
+                        description: Replaces the image's entrypoint.
+                        maxItems: 64
+                        type: array
+                        x-kubernetes-list-type: atomic
+                        items:
+                          maxLength: 8192
+                          type: string
+                      args:
+                        description: Arguments.
+                        maxItems: 64
+                        type: array
+                        x-kubernetes-list-type: atomic
+                        items:
+                          maxLength: 8192
+                          type: string
+                      env:
+                        description: Sidecars do not receive `spec.env`.
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-list-map-keys:
+                          - name
+                        x-kubernetes-list-type: map
+                        items:
+                          description: An environment variable, as in a Pod.
+                          required:
+                            - name
+                          type: object
+                          properties:
+                            name:
+                              description: The name.
+                              maxLength: 128
+                              pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                              type: string
+                            value:
+                              description: The value.
+                              maxLength: 8192
+                              type: string
+                            valueFrom:
+                              description: Where the value comes from.
+                              type: object
+                              x-kubernetes-validations:
+                                - message: 'valueFrom needs one source: set either secretKeyRef or configMapKeyRef'
+                                  rule: has(self.secretKeyRef) != has(self.configMapKeyRef)
+                              properties:
+                                secretKeyRef:
+                                  description: A key of an object in the same namespace.
+                                  required:
+                                    - name
+                                    - key
+                                  type: object
+                                  properties:
+                                    name:
+                                      description: The object.
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                    key:
+                                      description: The key.
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[-._a-zA-Z0-9]+$
+                                      type: string
+                                configMapKeyRef:
+                                  description: A key of an object in the same namespace.
+                                  required:
+                                    - name
+                                    - key
+                                  type: object
+                                  properties:
+                                    name:
+                                      description: The object.
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                    key:
+                                      description: The key.
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[-._a-zA-Z0-9]+$
+                                      type: string
+                      ports:
+                        description: Ports that it listens on.
+                        maxItems: 8
+                        type: array
+                        x-kubernetes-list-map-keys:
+                          - containerPort
+                        x-kubernetes-list-type: map
+                        items:
+                          description: A TCP port.
+                          required:
+                            - containerPort
+                          type: object
+                          x-kubernetes-validations:
+                            - fieldPath: .containerPort
+                              message: 'the instance itself listens on 5432, 7080, 7431, 7432, 7443, 9187, 9188: choose another
+                                port'
+                              rule: '!(self.containerPort in [5432, 7080, 7431, 7432, 7443, 9187, 9188])'
+                          properties:
+                            name:
+                              description: For a PodMonitor or a Service.
+                              maxLength: 15
+                              pattern: ^[a-z](-?[a-z0-9])*$
+                              type: string
+                            containerPort:
+                              description: The port number.
+                              maximum: 65535
+                              minimum: 1
+                              type: integer
+                      resources:
+                        description: Compute resources of a container.
+                        type: object
+                        properties:
+                          requests:
+                            description: 'Such as `cpu: 100m`.'
+                            maxProperties: 16
+                            type: object
+                            additionalProperties:
+                              maxLength: 32
+                              minimum: 0
+                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                              x-kubernetes-int-or-string: true
+                          limits:
+                            description: 'Such as `memory: 1Gi`.'
+                            maxProperties: 16
+                            type: object
+                            additionalProperties:
+                              maxLength: 32
+                              minimum: 0
+                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                              x-kubernetes-int-or-string: true
+                      volumeMounts:
+                        description: Volumes to mount.
+                        maxItems: 8
+                        type: array
+                        x-kubernetes-list-map-keys:
+                          - mountPath
+                        x-kubernetes-list-type: map
+                        items:
+                          description: Mounts an entry of `spec.volumes`.
+                          required:
+                            - name
+                            - mountPath
+                          type: object
+                          properties:
+                            name:
+                              description: The volume.
+                              maxLength: 50
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              type: string
+                            mountPath:
+                              description: An absolute path.
+                              maxLength: 256
+                              pattern: ^/[^:]+$
+                              type: string
+                            readOnly:
+                              description: Defaults to false.
+                              type: boolean
+                volumes:
+                  description: Extra volumes of each instance. A change causes a rolling update.
+                  maxItems: 8
+                  type: array
+                  x-kubernetes-list-map-keys:
+                    - name
+                  x-kubernetes-list-type: map
+                  items:
+                    description: An extra volume of each instance.
+                    required:
+                      - name
+                    type: object
+                    x-kubernetes-validations:
+                      - message: a volume needs exactly one of configMap, secret, emptyDir, persistentVolumeClaim; hostPath
+                          and other sources are refused, because they can reach the node
+                        rule: '[has(self.configMap), has(self.secret), has(self.emptyDir), has(self.persistentVolumeClaim)].exists_one(given,
+                          given)'
+                    properties:
+                      name:
+                        description: The database container sees the volume at `/mnt/<name>`.
+                        maxLength: 50
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                      configMap:
+                        description: A ConfigMap, with one file per key.
+                        required:
+                          - name
+                        type: object
+                        properties:
+                          name:
+                            description: The ConfigMap.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                      secret:
+                        description: A Secret, with one file per key.
+                        required:
+                          - secretName
+                        type: object
+                        properties:
+                          secretName:
+                            description: The Secret.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                      emptyDir:
+                        description: Scratch space that lasts as long as the Pod.
+                        type: object
+                        properties:
+                          sizeLimit:
+                            description: No limit by default.
+                            maxLength: 32
+                            minLength: 1
+                            pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                            type: string
+                      persistentVolumeClaim:
+                        description: An existing PVC. Instances on several nodes need `ReadWriteMany` or `ReadOnlyMany`.
+                        required:
+                          - claimName
+                        type: object
+                        properties:
+                          claimName:
+                            description: The PVC.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                jobResources:
+                  description: Requests and limits of Jobs, merged over their defaults. The memory limit can only be raised.
+                  type: object
+                  properties:
+                    requests:
+                      description: 'Such as `cpu: 100m`.'
+                      maxProperties: 16
+                      type: object
+                      additionalProperties:
+                        maxLength: 32
+                        minimum: 0
+                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                        x-kubernetes-int-or-string: true
+                    limits:
+                      description: 'Such as `memory: 1Gi`.'
+                      maxProperties: 16
+                      type: object
+                      additionalProperties:
+                        maxLength: 32
+                        minimum: 0
+                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                        x-kubernetes-int-or-string: true
+                hibernate:
+                  description: Stops all instances, poolers and schedules, and keeps the data. Defaults to false.
+                  type: boolean
             status:
               description: Observed state of the cluster.
               type: object
@@ -1942,6 +2399,27 @@ spec:
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                awaitsVolumes:
+                  description: True while a new cluster has no bound volume, so that `storage.storageClassName` can change.
+                  type: boolean
+                architecture:
+                  description: The CPU architecture that the instances stay on.
+                  maxLength: 16
+                  type: string
+                hibernation:
+                  description: Progress of hibernating or waking.
+                  required:
+                    - state
+                    - since
+                  type: object
+                  properties:
+                    state:
+                      description: Stopping, Hibernated or Waking.
+                      maxLength: 16
+                      type: string
+                    since:
+                      format: date-time
+                      type: string
                 selector:
                   description: Label selector of the instances' Pods, for the scale subresource.
                   type: string
@@ -1967,7 +2445,7 @@ spec:
                         maxLength: 32
                         type: string
                       state:
-                        description: starting, initializing, cloning, rewinding, running, fenced, waiting, or unreachable.
+                        description: starting, initializing, cloning, rewinding, running, fenced, waiting, hibernated or unreachable.
                         maxLength: 32
                         type: string
                       ready:
@@ -2660,6 +3138,12 @@ spec:
                 ? oldSelf.spec.bootstrap.localeProvider : '''') && (has(self.spec.bootstrap) && has(self.spec.bootstrap.encoding)
                 ? self.spec.bootstrap.encoding : '''') == (has(oldSelf.spec.bootstrap) && has(oldSelf.spec.bootstrap.encoding)
                 ? oldSelf.spec.bootstrap.encoding : '''')'
+            - fieldPath: .spec.storage
+              message: 'storageClassName cannot change, because volumes keep their class: put the old value back, or restore
+                a backup into a new cluster'
+              rule: '(has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) || (has(self.spec.storage.storageClassName)
+                ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName
+                : '''')'
       subresources:
         status: {}
         scale:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from tests.api_manifests import DEMOTION_TOKEN, GCS, S3, Bad, Object
 from tests.refused_backups import BACKUPS
 from tests.refused_clusters import CLUSTERS
+from tests.refused_customization import CUSTOMIZATION
 from tests.refused_migrations import MIGRATIONS
 from tests.refused_replication import REPLICATION
 
-BAD: tuple[Bad, ...] = (*CLUSTERS, *REPLICATION, *BACKUPS, *MIGRATIONS)
+BAD: tuple[Bad, ...] = (*CLUSTERS, *CUSTOMIZATION, *REPLICATION, *BACKUPS, *MIGRATIONS)
 
 GOOD: tuple[tuple[str, str, Object], ...] = (
     ("cron macros", "BackupSchedule", {"cron": "@daily", "drill": {"cron": "@Weekly"}}),

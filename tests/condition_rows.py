@@ -55,6 +55,17 @@ NOT_YET = "The operator has not reconciled this resource yet"
 ROWS: tuple[Row, ...] = (
     Row("just created", {"observedGeneration": -1}, "InProgress", "Progressing", NOT_YET),
     Row(
+        "hibernated",
+        _seen(
+            condition("Ready", "True", "Hibernated", "asleep"),
+            condition("Available", "False", "Hibernated", "no instance"),
+            condition("Hibernated", "True", "Hibernated", "no instance"),
+        ),
+        "Current",
+        "Suspended",
+        "asleep",
+    ),
+    Row(
         "changed, not seen yet",
         _seen(condition("Ready", "True", "AllInstancesReady", "fine", seen=1), generation=1),
         "InProgress",

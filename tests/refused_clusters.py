@@ -35,6 +35,7 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".superuserAccess": {"superuserAccess": False},
     ".bootstrap": {"bootstrap": {"database": "shop"}},
     ".pooler": {"pooler": {"instances": 1}},
+    ".services": {"services": []},
     ".backup.walArchive": {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"enabled": True}}},
 }
 _SQLITE_MESSAGES = {rule.field: rule.message for rule in SQLITE_SPEC}

@@ -62,6 +62,9 @@ data:
     if holds("Reconciling") then
       return { status = "Progressing", message = said("Reconciling") }
     end
+    if holds("Hibernated") then
+      return { status = "Suspended", message = said("Ready") }
+    end
     if holds("Paused") or holds("Suspended") then
       return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
     end
@@ -131,6 +134,9 @@ data:
     end
     if holds("Reconciling") then
       return { status = "Progressing", message = said("Reconciling") }
+    end
+    if holds("Hibernated") then
+      return { status = "Suspended", message = said("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
       return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
@@ -202,6 +208,9 @@ data:
     if holds("Reconciling") then
       return { status = "Progressing", message = said("Reconciling") }
     end
+    if holds("Hibernated") then
+      return { status = "Suspended", message = said("Ready") }
+    end
     if holds("Paused") or holds("Suspended") then
       return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
     end
@@ -272,6 +281,9 @@ data:
     if holds("Reconciling") then
       return { status = "Progressing", message = said("Reconciling") }
     end
+    if holds("Hibernated") then
+      return { status = "Suspended", message = said("Ready") }
+    end
     if holds("Paused") or holds("Suspended") then
       return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
     end
@@ -341,6 +353,9 @@ data:
     end
     if holds("Reconciling") then
       return { status = "Progressing", message = said("Reconciling") }
+    end
+    if holds("Hibernated") then
+      return { status = "Suspended", message = said("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
       return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }

@@ -58,6 +58,9 @@ end
 if holds("Reconciling") then
   return { status = "Progressing", message = said("Reconciling") }
 end
+if holds("Hibernated") then
+  return { status = "Suspended", message = said("Ready") }
+end
 if holds("Paused") or holds("Suspended") then
   return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
 end

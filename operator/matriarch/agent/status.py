@@ -6,6 +6,7 @@ from typing import Any
 
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
+from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease_codec import encode
 from matriarch.decide.ha.member import Member
@@ -35,6 +36,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "pod_uid": env.pod_uid,
         "claim_uid": env.claim_uid,
         "node": env.node,
+        "architecture": node_architecture(),
         "postgres_version": status.version if status else "",
         "role": role,
         "state": instance.busy or instance.report.state,

@@ -37,15 +37,15 @@ SIZE = Rule(
     broken=lambda s: s.size is not None and quantity(s.size) < quantity(MINIMUM_STORAGE),
 )
 
-STORAGE: tuple[Rule, ...] = (
-    SIZE,
-    Rule(
-        cel="has(self.storageClassName) == has(oldSelf.storageClassName) &&"
-        " (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-        message="storageClassName cannot change, because volumes keep their class: put the old value back, or restore a"
-        " backup into a new cluster",
-    ),
+STORAGE_CLASS = Rule(
+    cel="(has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) ||"
+    " (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '') =="
+    " (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '')",
+    message="storageClassName cannot change, because volumes keep their class: put the old value back, or restore a"
+    " backup into a new cluster",
+    field=".spec.storage",
 )
+"""A rule for the whole DatabaseCluster, because it reads the status."""
 
 
 def _request_above_limit(resources: Any) -> bool:

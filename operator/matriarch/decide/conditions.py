@@ -93,6 +93,21 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
     return found
 
 
+def hibernation_conditions(verdict: Verdict, *, stopped: bool) -> list[Condition]:
+    """Return the conditions of a cluster that hibernates. Those that would report its absent Pods are left out."""
+    reason = "Hibernated" if stopped else "Hibernating"
+    message = "No instance runs, and the data is kept." if stopped else "The instances are being stopped."
+    return [
+        *readiness_conditions(verdict),
+        Condition("Available", "False", reason, message),
+        Condition("Hibernated", "True" if stopped else "False", reason, message),
+    ]
+
+
+def possible_loss(facts: ClusterSnapshot) -> Condition | None:
+    return _lost(facts, facts.lease) if facts.lease is not None else None
+
+
 def _throttled(facts: ClusterSnapshot) -> str:
     """Return advice about a CPU limit that the spec does not request, or an empty string.
 

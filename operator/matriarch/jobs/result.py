@@ -115,6 +115,8 @@ class RecoverResult:
     reused: int = 0  # bytes copied from the data being replaced instead of downloaded
     subscriptions: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions that were disabled
     own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this cluster, so they keep their slot names
+    architecture: str | None = field(default=None, metadata=LEFT_OUT)  # of the node that recovered the data
+    backup_architecture: str | None = field(default=None, metadata=LEFT_OUT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -33,6 +33,7 @@ def complete(
     is_whole: Callable[[Body], bool],
     *,
     next_xid: int | None = None,
+    architecture: str | None = None,
     summaries: Mapping[str, str] | None = None,
 ) -> OpenedManifest:
     """Write the manifest as the last step, then verify that it and its objects exist and that it can be opened."""
@@ -51,7 +52,7 @@ def complete(
             previous=previous,
             finished=names.timestamp(datetime.now(UTC)),
         )
-        manifest = write(body, details, dek, next_xid=next_xid, summaries=summaries)
+        manifest = write(body, details, dek, next_xid=next_xid, summaries=summaries, architecture=architecture)
         try:
             store.put(manifest.key, manifest.raw, if_absent=True)
         except ObjectExists:

@@ -42,6 +42,8 @@ class Manifest:
     """For a physical backup, the 64-bit ID from which all transactions started after its end. None if not recorded."""
     summaries: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     """For a physical backup, the SHA-256 by file name of the server's newest WAL summaries from before its start."""
+    architecture: str | None = field(default=None, kw_only=True)
+    """For a physical backup, the CPU architecture of its server, such as `amd64`. None if not recorded."""
 
     @property
     def name(self) -> BackupName:
@@ -63,7 +65,13 @@ class FullManifest(Manifest):
 
     @property
     def light(self) -> Manifest:
-        return Manifest(_with_details(self.body, None), self.sha256, next_xid=self.next_xid, summaries=self.summaries)
+        return Manifest(
+            _with_details(self.body, None),
+            self.sha256,
+            next_xid=self.next_xid,
+            summaries=self.summaries,
+            architecture=self.architecture,
+        )
 
     @classmethod
     def parse(cls, raw: bytes, *, where: str) -> Self:
@@ -75,6 +83,7 @@ class FullManifest(Manifest):
             outer = json.loads(raw)
             body, more = outer["body"], outer["more"]["body"] if "more" in outer else {}
             next_xid, summaries = more.get("next_xid"), more.get("summaries", {})
+            architecture = str(more["architecture"]) if "architecture" in more else None
             intact = canonical(outer) == raw and isinstance(body, dict) and type(next_xid) in (int, type(None))
             intact = (
                 intact and isinstance(summaries, dict) and all(isinstance(digest, str) for digest in summaries.values())
@@ -94,7 +103,9 @@ class FullManifest(Manifest):
             )
         try:
             sha256 = hashlib.sha256(raw).hexdigest()
-            parsed = cls(decode(Body, body), sha256, raw, next_xid=next_xid, summaries=summaries)
+            parsed = cls(
+                decode(Body, body), sha256, raw, next_xid=next_xid, summaries=summaries, architecture=architecture
+            )
         except (ValueError, TypeError) as error:
             raise Corrupt(f"The manifest {where} is invalid: {error}.", reason=_CORRUPT) from None
         if where != parsed.key:
@@ -208,6 +219,7 @@ def write(
     *,
     next_xid: int | None = None,
     summaries: Mapping[str, str] | None = None,
+    architecture: str | None = None,
 ) -> FullManifest:
     """Build and sign a manifest, filling in `body.details`.
 
@@ -222,11 +234,18 @@ def write(
         sealed = seal(dek, _details_context(body), "gzip", packed, body.encryption.slots)
         filled = _with_details(body, base64.b64encode(sealed).decode())
     outer = _signed(dek, encode(filled))
-    more = {"next_xid": next_xid, "summaries": summaries}
+    more = {"next_xid": next_xid, "summaries": summaries, "architecture": architecture}
     if extras := {name: value for name, value in more.items() if value not in (None, {})}:
         outer["more"] = _signed(dek, extras)
     raw = canonical(outer)
-    return FullManifest(filled, hashlib.sha256(raw).hexdigest(), raw, next_xid=next_xid, summaries=summaries or {})
+    return FullManifest(
+        filled,
+        hashlib.sha256(raw).hexdigest(),
+        raw,
+        next_xid=next_xid,
+        summaries=summaries or {},
+        architecture=architecture,
+    )
 
 
 def _signed(dek: Dek | None, value: Any) -> dict[str, Any]:

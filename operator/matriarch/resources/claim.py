@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
+from matriarch.resources.metadata import with_metadata
 
 VERSION = "matriarch.dev/postgres-version"
 
@@ -18,7 +19,9 @@ def claim(b: Blueprint, instance: str, size: str | None = None) -> Object:
     spec: Object = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
     if storage.storage_class_name is not None:
         spec["storageClassName"] = storage.storage_class_name
-    return {**claim_notes(b, instance), "spec": spec}
+    made = {**claim_notes(b, instance), "spec": spec}
+    made["metadata"]["annotations"][names.STORAGE_CLASS] = storage.storage_class_name or ""
+    return with_metadata(b.cluster, made)
 
 
 def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
@@ -39,10 +42,12 @@ def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
     return notes
 
 
-def claim_notes(b: Blueprint, instance: str) -> Object:
+def claim_notes(b: Blueprint, instance: str, architecture: str | None = None) -> Object:
     """Return the PVC metadata that is kept up to date, for the cleanup after the DatabaseCluster is deleted."""
     metadata = b.metadata(instance, instance=instance, owned=False)
     metadata["annotations"] |= {names.DELETION_POLICY: b.defaults.deletion_policy, VERSION: b.defaults.version}
+    if architecture:
+        metadata["annotations"][names.ARCHITECTURE] = architecture
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from matriarch.api.quantities import quantity
-from matriarch.resources.job import CONTAINER, FINAL_EXIT_CODES, JobTemplate, job, labels
+from matriarch.resources.job import CONTAINER, FINAL_EXIT_CODES, JobTemplate, job, job_resources, labels
 
 Object = dict[str, Any]
 
@@ -65,7 +65,9 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     spec["podFailurePolicy"] = {"rules": [{"action": "FailJob", "onExitCodes": final}]}
     pod = spec["template"]["spec"]
     container = pod["containers"][0]
-    container["resources"] = _resources(drill, template.memory)
+    container["resources"] = job_resources(
+        template, _resources(drill, template.memory), {*drill.requests, *drill.limits}
+    )
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     container["volumeMounts"].append({"name": "drill", "mountPath": FOLDER})

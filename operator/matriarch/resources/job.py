@@ -10,11 +10,15 @@ The task contains no secrets. They are mounted as files, at the paths that `jobs
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.quantities import quantity
 from matriarch.resources import litestream, names, sqlite
+from matriarch.resources.containers import environment, override_resources, with_quota_limits
+from matriarch.resources.metadata import with_metadata
 from matriarch.resources.pod import USER
 from matriarch.resources.store_secrets import SecretFiles
 
@@ -54,8 +58,6 @@ GRACE = 60
 MEMORY = "256Mi"
 _PARTS = 7000
 """The number of upload parts to plan for. S3 allows 10,000 per object, and the rest is a safety margin."""
-_NOT_MOVED = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true"}
-"""Annotations that keep node autoscalers from evicting the Pod. An evicted Job starts over, perhaps after hours."""
 FINAL_EXIT_CODES = (20, 30)
 """The exit codes for refused requests and corrupt data; see `jobs/spec.py`."""
 
@@ -105,6 +107,8 @@ class JobTemplate:
     suspended: bool = False
     keep: bool = False
     """Keep the Job until its owner is deleted, instead of removing it after a TTL."""
+    database_cluster: DatabaseCluster | None = None
+    """The source of custom metadata, variables and resources. None if the cluster does not exist."""
 
 
 def job(template: JobTemplate) -> Object:
@@ -137,11 +141,13 @@ def job(template: JobTemplate) -> Object:
                     **names.NO_MESH,
                     **claim_label(template.claim),
                 },
-                "annotations": {**names.NO_MESH_ANNOTATIONS, **_NOT_MOVED},
+                "annotations": {**names.NO_MESH_ANNOTATIONS, **names.NOT_EVICTED},
             },
             "spec": _pod(template),
         },
     }
+    if template.database_cluster is not None:
+        spec["template"] = with_metadata(template.database_cluster, spec["template"])
     if template.sqlite_volume:
         sqlite.attach_volume(spec["template"], template.cluster)
     if template.litestream_image is not None:
@@ -160,6 +166,20 @@ def job(template: JobTemplate) -> Object:
         },
         "spec": spec,
     }
+
+
+def job_resources(template: JobTemplate, defaults: Object, keep: Collection[str] = ()) -> Object:
+    """Apply the cluster's `jobResources` to a container's `defaults`, except for the resources named in `keep`."""
+    if template.database_cluster is None:
+        return defaults
+    spec = template.database_cluster.spec
+    given = spec.job_resources.model_dump(exclude_none=True) if spec.job_resources else {}
+    given = {part: {k: v for k, v in values.items() if k not in keep} for part, values in given.items()}
+    if "memory" in given.get("limits", {}) and "memory" in defaults["limits"]:
+        given["limits"]["memory"] = max(given["limits"]["memory"], defaults["limits"]["memory"], key=quantity)
+    # Only a drill can lack a memory limit, and it runs a PostgreSQL instance.
+    of_instance = ((spec.resources.limits if spec.resources else None) or {}).get("memory", MEMORY)
+    return with_quota_limits(override_resources(defaults, given), spec, of_instance)
 
 
 def deadline(purpose: str, max_rate: int | None) -> int:
@@ -274,6 +294,9 @@ def _container(template: JobTemplate) -> Object:
     if template.password is not None:
         source = {"secretKeyRef": {"name": template.password, "key": "password"}}
         env.append({"name": "PGPASSWORD", "valueFrom": source})
+    if template.database_cluster is not None:
+        env += environment(template.database_cluster.spec.env)
+    resources = {"requests": dict(template.requests), "limits": {"memory": template.memory}}
     mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
     if template.tls is not None:
         mounts.append({"name": "tls", "mountPath": TLS_PATH, "readOnly": True})
@@ -291,7 +314,7 @@ def _container(template: JobTemplate) -> Object:
         "imagePullPolicy": "IfNotPresent",
         "command": list(template.command),
         "env": env,
-        "resources": {"requests": dict(template.requests), "limits": {"memory": template.memory}},
+        "resources": job_resources(template, resources),
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,

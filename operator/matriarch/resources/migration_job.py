@@ -12,6 +12,7 @@ from typing import Any
 
 from matriarch.api.migration import MigrationSpec
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, EXCHANGE_FOLDER, SOURCE_FOLDER
+from matriarch.resources.containers import override_resources
 
 Object = dict[str, Any]
 
@@ -80,7 +81,7 @@ def _add_copy(job: Object, image: str, path: str) -> None:
     pod = job["spec"]["template"]["spec"]
     mount = _mount(pod, {"name": "source", "emptyDir": {"sizeLimit": SOURCE_LIMIT}}, SOURCE_FOLDER)
     command = ["cp", "-RL", "--", f"{_literal(path)}/.", SOURCE_FOLDER]
-    container = _container(SOURCE_CONTAINER, image, command, [mount], "64Mi")
+    container = _container(pod, SOURCE_CONTAINER, image, command, [mount], "64Mi")
     pod["initContainers"] = [{**container, "terminationMessagePolicy": "FallbackToLogsOnError"}]
     failed = {"containerName": SOURCE_CONTAINER, "operator": "NotIn", "values": [0]}
     job["spec"]["podFailurePolicy"]["rules"].append({"action": "FailJob", "onExitCodes": failed})
@@ -93,7 +94,7 @@ def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
     mounts = [exchange, {"name": "tool-tmp", "mountPath": "/tmp"}]  # noqa: S108 - an emptyDir private to this container
     mounts += [m for m in pod["containers"][0]["volumeMounts"] if m["name"] == template.database_volume]
     command = ["sh", "-c", _RUN_COMMAND, "sh", *(_literal(word) for word in spec.command or ())]
-    container = _container(TOOL_CONTAINER, image, command, mounts, template.tool_memory)
+    container = _container(pod, TOOL_CONTAINER, image, command, mounts, template.tool_memory)
     env: dict[str, Mapping[str, Any]] = {"HOME": {"value": "/tmp"}}  # noqa: S108 - as above
     for variable in spec.env or ():
         if variable.secret_key_ref is not None and template.deploys:
@@ -107,13 +108,15 @@ def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
         del job["spec"]["podFailurePolicy"]
 
 
-def _container(name: str, image: str, command: list[str], mounts: list[Object], memory: str) -> Object:
+def _container(pod: Object, name: str, image: str, command: list[str], mounts: list[Object], memory: str) -> Object:
+    cpu = pod["containers"][0]["resources"].get("limits", {}).get("cpu")  # a quota needs it on every container
+    limits = {"memory": memory, **({"cpu": cpu} if cpu else {})}
     return {
         "name": name,
         "image": image,
         "command": command,
         "volumeMounts": mounts,
-        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": memory}},
+        "resources": override_resources({"requests": {"cpu": "50m", "memory": "64Mi"}}, {"limits": limits}),
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
     }
 

@@ -25,6 +25,10 @@ IMAGE = "matriarch.dev/image"
 """Annotation on a database Pod with the requested image, which an admission policy may rewrite to a mirror's name."""
 ENGINE = "matriarch.dev/engine"
 """Annotation on the PVC of a SQLite cluster, with the value `sqlite`."""
+ARCHITECTURE = "matriarch.dev/architecture"
+"""Annotation with the CPU architecture of a PVC's data, or of the source of a restored DatabaseCluster."""
+STORAGE_CLASS = "matriarch.dev/storage-class"
+"""Annotation on a PVC with the class that the spec named at its creation. It is empty for the default class."""
 DELETION_POLICY = "matriarch.dev/deletion-policy"
 POLICY_OF = "matriarch.dev/deletion-policy-of"
 ARCHIVES_TO = "matriarch.dev/archives-to"
@@ -48,11 +52,14 @@ With label tracking, Argo CD assigns every object with `app.kubernetes.io/instan
 prunes those that are not in Git. It would delete the volumes.
 """
 
-NO_MESH = {"sidecar.istio.io/inject": "false"}
+NO_MESH = {"sidecar.istio.io/inject": "false", "istio.io/dataplane-mode": "none"}
 NO_MESH_ANNOTATIONS = {"linkerd.io/inject": "disabled"}
-"""Opt database Pods and Jobs out of service meshes. A proxy hides the address of a streaming replica, and PostgreSQL
-has its own TLS.
+"""Opt instances, poolers and Jobs out of service meshes, including Istio's ambient mode. A proxy hides the address of a
+streaming replica and the death of a primary, and PostgreSQL has its own TLS.
 """
+
+NOT_EVICTED = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false", "karpenter.sh/do-not-disrupt": "true"}
+"""Annotations that keep node autoscalers from evicting a Job's Pod. An evicted Job starts over, perhaps after hours."""
 
 _ORDINAL = re.compile(r"-([1-9])$")
 

@@ -10,7 +10,10 @@ import hashlib
 import json
 
 from matriarch.resources import archive, monitoring, names
+from matriarch.resources.architecture import pin_instance
 from matriarch.resources.blueprint import Blueprint, Object
+from matriarch.resources.containers import customize_instance
+from matriarch.resources.metadata import with_metadata
 
 CONTAINER = "postgres"
 USER = 999
@@ -21,9 +24,10 @@ _DEFAULT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}
 _SPREAD_WEIGHT = 100
 
 
-def pod(b: Blueprint, instance: str, claim_uid: str) -> Object:
-    """Build the Pod to create."""
+def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = None) -> Object:
+    """Build the Pod to create. `architecture` is that of the data, if it is known."""
     spec = _spec(b, instance)
+    pin_instance(spec, b.name, architecture)
     restart = b.cluster.metadata.annotations.get(names.RESTART, "")
     # The Pod needs a controller reference, or `kubectl drain` would refuse to drain its node.
     metadata = b.metadata(instance, instance=instance)
@@ -39,7 +43,7 @@ def pod(b: Blueprint, instance: str, claim_uid: str) -> Object:
     source = b.defaults.replica.secret if b.defaults.replica is not None else ""
     own = {"MATRIARCH_CLAIM_UID": claim_uid, "MATRIARCH_SOURCE_SECRET": source or ""}  # not part of the hash
     container["env"] = [*container["env"], *({"name": name, "value": value} for name, value in own.items() if value)]
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    return with_metadata(b.cluster, {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
 
 def pod_hash(b: Blueprint, instance: str) -> str:
@@ -54,7 +58,7 @@ def pod_hash(b: Blueprint, instance: str) -> str:
 
 
 def _spec(b: Blueprint, instance: str) -> Object:
-    return {
+    spec = {
         "serviceAccountName": b.name,
         "hostname": instance,
         "subdomain": names.members_service(b.name),
@@ -73,6 +77,7 @@ def _spec(b: Blueprint, instance: str) -> Object:
         "affinity": _affinity(b),
         **placement(b),
     }
+    return customize_instance(spec, b.cluster.spec)
 
 
 def placement(b: Blueprint) -> Object:

@@ -17,7 +17,9 @@ from matriarch.postgres.config.pgbouncer import Pool, render
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
+from matriarch.resources.containers import with_quota_limits
 from matriarch.resources.pod import USER
+from matriarch.resources.services import exposure
 
 PORT, CONTROL, PROBES = 5432, 7443, 7080
 SETTINGS = "/etc/matriarch/pooler"
@@ -112,7 +114,7 @@ def _service(b: Blueprint, suffix: str) -> Object:
     metadata["labels"][names.POOLER_LABEL] = suffix
     port = {"name": "postgres", "port": PORT, "protocol": "TCP", "targetPort": PORT}
     spec = {
-        "type": "ClusterIP",
+        **exposure(b, metadata["name"]),
         "selector": names.pooler_selector(b.name, suffix),
         "ports": [port],
         # A cancel request uses a new connection, which must reach the PgBouncer that runs the query.
@@ -144,7 +146,9 @@ def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
                     "app.kubernetes.io/instance": b.name,
                     "app.kubernetes.io/managed-by": "matriarch",
                     **selector,
-                }
+                    **names.NO_MESH,
+                },
+                "annotations": dict(names.NO_MESH_ANNOTATIONS),
             },
             "spec": _pod(b, suffix),
         },
@@ -239,7 +243,7 @@ def _resources(b: Blueprint) -> Object:
     limits = dict(asked.limits or {}) if asked else {}
     requests = {k: v for k, v in _DEFAULT_REQUESTS.items() if k not in limits}
     requests |= (asked.requests if asked else None) or {}
-    return {"requests": requests, **({"limits": limits} if limits else {})}
+    return with_quota_limits({"requests": requests, **({"limits": limits} if limits else {})}, b.cluster.spec)
 
 
 def _affinity(b: Blueprint, suffix: str) -> Object:

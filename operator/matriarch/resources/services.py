@@ -23,7 +23,7 @@ SERVICE_SUFFIXES = ("rw", "ro", "r")
 def services(b: Blueprint) -> list[Object]:
     """Build the Services `-rw` (primary), `-ro` (replicas) and `-r` (all), and the agents' headless Service."""
     made = [
-        _service(b, f"{b.name}-{suffix}", {"type": "ClusterIP", "ports": [_port(POSTGRES)]})
+        _service(b, f"{b.name}-{suffix}", {**exposure(b, f"{b.name}-{suffix}"), "ports": [_port(POSTGRES)]})
         for suffix in SERVICE_SUFFIXES
     ]
     members = {
@@ -33,6 +33,15 @@ def services(b: Blueprint) -> list[Object]:
         "ports": [_port(p) for p in MEMBER_PORTS],
     }
     return [*made, _service(b, names.members_service(b.name), members)]
+
+
+def exposure(b: Blueprint, name: str) -> Object:
+    """Return the fields of a client Service that decide from where it can be reached."""
+    settings = next((s for s in b.cluster.spec.services or () if f"{b.name}-{s.name}" == name), None)
+    if settings is None:
+        return {"type": "ClusterIP"}
+    ranges = settings.load_balancer_source_ranges
+    return {"type": settings.type or "ClusterIP", **({"loadBalancerSourceRanges": list(ranges)} if ranges else {})}
 
 
 def slices(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:

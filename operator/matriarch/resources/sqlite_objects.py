@@ -10,9 +10,11 @@ from matriarch.decide.sqlite import report
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import litestream, monitoring, names, sqlite
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.claim import claim
+from matriarch.resources.claim import VERSION, claim
+from matriarch.resources.containers import customize_instance
 from matriarch.resources.job import claim_label, store_mounts, store_volumes
 from matriarch.resources.litestream import SidecarSettings
+from matriarch.resources.metadata import with_metadata
 from matriarch.resources.pod import USER, container_resources, placement
 
 CONTAINER = "sqlite"
@@ -41,7 +43,8 @@ def claim_annotations(b: Blueprint, identifier: str, claim_uid: str) -> dict[str
 def new_claim(b: Blueprint, identifier: str) -> Object:
     made = claim(b, sqlite.claim_name(b.name))
     made["metadata"]["labels"] |= _NAME_LABEL
-    made["metadata"]["annotations"] = claim_annotations(b, identifier, "")
+    made["metadata"]["annotations"] |= claim_annotations(b, identifier, "")
+    del made["metadata"]["annotations"][VERSION]
     return made
 
 
@@ -51,7 +54,8 @@ def app_secret(b: Blueprint) -> Object:
     metadata["labels"] |= _NAME_LABEL
     values = {"DATABASE_URL": sqlite.DATABASE_URL, "uri": sqlite.DATABASE_URL, "path": sqlite.DATABASE_PATH}
     data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
-    return {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
+    made = {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
+    return with_metadata(b.cluster, made)
 
 
 def pod(
@@ -66,7 +70,7 @@ def pod(
         node = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [prefer_node]}]}
         preferred = [{"weight": 100, "preference": node}]
         made["spec"]["affinity"]["nodeAffinity"] = {"preferredDuringSchedulingIgnoredDuringExecution": preferred}
-    return made
+    return with_metadata(b.cluster, made)
 
 
 def pod_hash(b: Blueprint, sidecar: SidecarSettings | None = None) -> str:
@@ -101,6 +105,7 @@ def _pod(b: Blueprint, sidecar: SidecarSettings | None) -> Object:
     if sidecar is not None:
         _add_sidecar(made, b, sidecar)
     sqlite.attach_volume(made, b.name)
+    customize_instance(spec, b.cluster.spec)
     return made
 
 

@@ -20,6 +20,7 @@ from typing import Any
 
 import pytest
 
+from matriarch.common.architecture import process_architecture
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result, exit_code
 from matriarch.jobs.runner import Job
@@ -383,3 +384,15 @@ def _end_postmaster(pgdata: Path) -> None:
     with suppress(FileNotFoundError, ProcessLookupError, IndexError, ValueError):
         os.kill(int((pgdata / "postmaster.pid").read_text().split()[0]), signal.SIGKILL)
         time.sleep(0.5)
+
+
+@pytest.mark.parametrize("foreign", [False, True])
+def test_a_recovery_on_another_architecture_warns(world: World, monkeypatch: pytest.MonkeyPatch, foreign: bool) -> None:
+    made_on = world.opened.manifest.architecture
+    assert made_on is not None
+    assert made_on == process_architecture()
+    if foreign:
+        monkeypatch.setattr("platform.machine", lambda: "s390x")
+    result = world.run(RecoveryTarget(kind="immediate"), volume_in(world.place))
+    assert result.ok, result.message
+    assert [made_on in warning for warning in result.warnings] == [True] * foreign

@@ -41,7 +41,7 @@ def test_no_condition_that_wants_a_look_is_hidden() -> None:
     text = (PROJECT / "docs/reference/conditions.md").read_text(encoding="utf-8")
     table = text.split("## DatabaseCluster")[1].split("### ")[0]
     types = set(re.findall(r"^\| ([A-Z][A-Za-z]+) \|", table, re.MULTILINE))
-    silent = {"Ready", "Stalled", "Advice", "ReplacedDataKept"}
+    silent = {"Ready", "Stalled", "Advice", "ReplacedDataKept", "Hibernated"}
     assert len(types) > len(silent)
     for name in sorted(types):
         ready = condition("Ready", "True", "AllInstancesReady", "fine")

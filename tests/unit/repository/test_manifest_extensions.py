@@ -24,10 +24,10 @@ TOLD = {"0000000100000000010000280000000002000028": "ab" * 32}
 @pytest.mark.parametrize("key", [None, KEY])
 def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
     opened = manifest_reader.open_manifest(store, add(store, 1, key=key), [KEY])
-    made = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=TOLD)
+    made = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=TOLD, architecture="arm64")
     store.put(made.key, made.raw)
     (listed,) = catalog.read_catalog(store).manifests
-    assert (listed.next_xid, listed.summaries) == (XID, TOLD)
+    assert (listed.next_xid, listed.summaries, listed.architecture) == (XID, TOLD, "arm64")
     assert manifest_reader.open_manifest(store, listed, [KEY]).body == made.body
 
     outer, more = json.loads(made.raw), {"next_xid": 7, "later": "a field of another program"}

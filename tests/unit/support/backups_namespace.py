@@ -35,8 +35,9 @@ class Namespace:
     async def list(self, kind: str, *_: Any, **__: Any) -> list[Object]:
         return [copy.deepcopy(o) for (k, _), o in self.found.items() if k == kind]
 
-    async def create(self, made: Object) -> Object:
-        self.found[made["kind"], made["metadata"]["name"]] = made
+    async def create(self, made: Object, *, dry_run: bool = False) -> Object:
+        if not dry_run:
+            self.found[made["kind"], made["metadata"]["name"]] = made
         return made
 
     async def patch(self, kind: str, _: str, name: str, change: Object) -> Object:

@@ -11,6 +11,8 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from matriarch.api.backup.stores import BackupSettings
+from matriarch.api.cluster.containers import CONTAINER_RULES, ContainerResources, Sidecars, Variables, Volumes
+from matriarch.api.cluster.metadata import MetadataEntry
 from matriarch.api.cluster.monitoring import Monitoring
 from matriarch.api.cluster.objectives import Objectives
 from matriarch.api.cluster.pooler import Pooler
@@ -18,6 +20,7 @@ from matriarch.api.cluster.postgresql import Bootstrap, HbaRules, Parameters, Tl
 from matriarch.api.cluster.replica import Replica
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.cluster.rules import CLUSTER_OBJECT, CLUSTER_SPEC
+from matriarch.api.cluster.services import ServiceSettings
 from matriarch.api.cluster.status import DatabaseClusterStatus
 from matriarch.api.model import (
     LIST_ATOMIC,
@@ -34,7 +37,7 @@ from matriarch.api.model import (
     int_or_string,
     list_map,
 )
-from matriarch.api.quantities import MEMBER_RESOURCES, STORAGE, Amount
+from matriarch.api.quantities import MEMBER_RESOURCES, SIZE, STORAGE_CLASS, Amount
 from matriarch.api.status import AGE, MESSAGE, READY
 
 Annotations = Annotated[dict[str, Annotated[str, Field(max_length=1024)]], Field(max_length=16)]
@@ -46,9 +49,9 @@ class Storage(Model):
     size: Quantity
     """Volume size. It cannot shrink."""
     storage_class_name: ObjectName | None = None
-    """Defaults to the default StorageClass. Immutable."""
+    """Defaults to the default StorageClass. Immutable once a volume is bound."""
 
-    rules: ClassVar[tuple[Rule, ...]] = STORAGE
+    rules: ClassVar[tuple[Rule, ...]] = (SIZE,)
 
 
 class Resources(Model):
@@ -155,8 +158,22 @@ class DatabaseClusterSpec(Model):
     """Annotations for the instance and Job ServiceAccounts, such as `eks.amazonaws.com/role-arn` for stores without
     `credentials`. A change causes a rolling update.
     """
+    metadata: Annotated[list[MetadataEntry], Field(max_length=8, json_schema_extra=LIST_ATOMIC)] | None = None
+    """Labels and annotations for the cluster's objects. Later entries win. A change restarts nothing."""
+    services: Annotated[list[ServiceSettings], Field(max_length=5, json_schema_extra=list_map("name"))] | None = None
+    """The types of single Services."""
+    env: Variables | None = None
+    """Environment variables of instances and Jobs, such as `HTTPS_PROXY`. A change causes a rolling update."""
+    sidecars: Sidecars | None = None
+    """Extra containers of each instance. A change causes a rolling update."""
+    volumes: Volumes | None = None
+    """Extra volumes of each instance. A change causes a rolling update."""
+    job_resources: ContainerResources | None = None
+    """Requests and limits of Jobs, merged over their defaults. The memory limit can only be raised."""
+    hibernate: bool | None = None
+    """Stops all instances, poolers and schedules, and keeps the data. Defaults to false."""
 
-    rules: ClassVar[tuple[Rule, ...]] = CLUSTER_SPEC
+    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_SPEC, *CONTAINER_RULES)
 
 
 class DatabaseCluster(Resource):
@@ -179,7 +196,7 @@ class DatabaseCluster(Resource):
             MESSAGE,
         ),
     )
-    rules: ClassVar[tuple[Rule, ...]] = CLUSTER_OBJECT
+    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_OBJECT, STORAGE_CLASS)
 
     spec: DatabaseClusterSpec
     status: DatabaseClusterStatus = Field(default_factory=DatabaseClusterStatus)

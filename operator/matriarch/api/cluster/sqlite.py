@@ -32,6 +32,7 @@ _POSTGRESQL_ONLY = {
     "superuserAccess": "SQLite has no roles",
     "bootstrap": "SQLite has no roles or database names",
     "pooler": _NO_SERVER,
+    "services": _NO_SERVER,
     "backup.walArchive": "it archives PostgreSQL's WAL",
 }
 """The spec fields that SQLite refuses, each with the reason."""

@@ -21,7 +21,7 @@ class InstanceStatus(Model):
     role: Annotated[str, Field(max_length=32)] | None = None
     """primary, replica or none."""
     state: Annotated[str, Field(max_length=32)] | None = None
-    """starting, initializing, cloning, rewinding, running, fenced, waiting, or unreachable."""
+    """starting, initializing, cloning, rewinding, running, fenced, waiting, hibernated or unreachable."""
     ready: bool | None = None
     timeline: Int64 | None = None
     lsn: Annotated[str, Field(max_length=20)] | None = None
@@ -306,6 +306,14 @@ class ReplicaStatus(Model):
     """Where the last forced promotion diverged from the source. Later source writes are missing."""
 
 
+class HibernationStatus(Model):
+    """Progress of hibernating or waking."""
+
+    state: Annotated[str, Field(max_length=16)]
+    """Stopping, Hibernated or Waking."""
+    since: Time
+
+
 class DatabaseClusterStatus(Status):
     """Observed state of the cluster."""
 
@@ -316,6 +324,11 @@ class DatabaseClusterStatus(Status):
     ready_instances: int | None = None
     volume_size: Quantity | None = None
     """Largest request among the instance PVCs, and the minimum for `storage.size`."""
+    awaits_volumes: bool | None = None
+    """True while a new cluster has no bound volume, so that `storage.storageClassName` can change."""
+    architecture: Annotated[str, Field(max_length=16)] | None = None
+    """The CPU architecture that the instances stay on."""
+    hibernation: HibernationStatus | None = None
     selector: str | None = None
     """Label selector of the instances' Pods, for the scale subresource."""
     instance_statuses: Annotated[list[InstanceStatus], Field(max_length=9, json_schema_extra=list_map("name"))] = Field(

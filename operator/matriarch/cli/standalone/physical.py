@@ -17,6 +17,7 @@ from matriarch.cli.standalone.context import (
     start_tracking,
 )
 from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.common.architecture import restore_warnings
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
@@ -135,6 +136,8 @@ def restore(
         return physical_restore.restore(request)
 
     opened = terminal.run(in_thread(fill), line=lambda: format_progress(tracker), stop=stop.set)
+    for warning in restore_warnings(opened.manifest.architecture):
+        note(f"warning: {warning}")
     if as_json:
         taken = {} if reuse is None else {"bytesTaken": tracker.reused}
         show_json(describe(opened.manifest) | taken)

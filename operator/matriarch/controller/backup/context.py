@@ -59,6 +59,10 @@ class BackupContext:
         return self.cluster is not None and self.cluster.is_sqlite
 
     @property
+    def hibernates(self) -> bool:
+        return self.cluster is not None and bool(self.cluster.spec.hibernate)
+
+    @property
     def open(self) -> tuple[Object, ...]:
         """The unfinished Backups, oldest first."""
         return tuple(b for b in self.backups if not is_finished(b) and not b["metadata"].get("deletionTimestamp"))

@@ -96,6 +96,8 @@ async def report(env: Env, context: BackupContext) -> None:
         ),
         **aims.figures,
     }
+    if context.hibernates:  # no backup is due, so the age of the last one must not raise an alert
+        METRICS.clusters[context.namespace, context.name].pop("matriarch_backup_last_success_timestamp_seconds", None)
     ours = [c for c in there.get("conditions") or () if c.get("type") in TYPES]
     generation = cluster["metadata"].get("generation", 0)
     status["conditions"] = conditions(ours, wanted, generation, rfc3339(context.now))
@@ -215,7 +217,7 @@ def _due(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, 
     broken: dict[str, str] = {}
     for schedule in context.schedules:
         spec = schedule["spec"]
-        if spec.get("suspend"):
+        if spec.get("suspend") or context.hibernates:
             continue
         fires, refusal = cron.read(spec["cron"], spec.get("timeZone"), context.now - OVERDUE_AFTER)
         if fires.next is None:

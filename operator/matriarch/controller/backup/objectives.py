@@ -28,6 +28,8 @@ class ObjectivesStatus:
 
 def evaluate_objectives(context: BackupContext) -> ObjectivesStatus:
     """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
+    if context.hibernates:  # nothing is written, so the age of the backups measures no risk
+        return ObjectivesStatus((), None, {})
     asked = context.cluster.spec.objectives if context.cluster is not None else None
     rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
     rto = seconds(asked.rto) if asked is not None and asked.rto else None

@@ -17,6 +17,7 @@ from matriarch.common.pki import new_password
 from matriarch.controller.agent_client import AgentTimeout
 from matriarch.controller.cluster import certificates as cluster_certificates
 from matriarch.controller.cluster import ownership, passwords, quota
+from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.claims import delete_claim
 from matriarch.controller.cluster.desired import credentials
 from matriarch.controller.cluster.drift import has_stale_pooler_entries
@@ -34,6 +35,7 @@ from matriarch.decide.cluster.actions import (
     CreatePod,
     DeleteClaim,
     DeletePod,
+    DiscardClaim,
     FinishErasure,
     ForgetErasure,
     GrowClaim,
@@ -118,8 +120,7 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
         case CreatePod(instance):
             # an earlier create succeeded but its response was lost; the next reconcile sees it
             with suppress(Conflict):
-                uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
-                await env.kube.create(pod(view.blueprint, instance, uid))
+                await env.kube.create(_new_pod(instance, view))
         case DeletePod(instance, uid, why, replaced, upgrade):
             if replaced:
                 if not _could_begin(instance, view):
@@ -140,6 +141,8 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             await env.recorder.record(view.resource, "PodDeleted", f"Pod {instance}: {why}.", kind="Normal")
         case DeleteClaim(instance, uid):
             await _delete_claim(instance, uid, view, env)
+        case DiscardClaim(instance, uid):
+            await env.kube.delete("PersistentVolumeClaim", namespace, instance, uid=uid)
         case RestartPostgres(instance, in_place):
             await _restart(instance, view, env, in_place=in_place)
         case BeginSwitchover():
@@ -149,6 +152,11 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
         case Announce(reason, message, warning):
             await env.recorder.record(view.resource, reason, message, kind="Warning" if warning else "Normal")
     return memory
+
+
+def _new_pod(instance: str, view: ClusterView) -> Object:
+    uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
+    return pod(view.blueprint, instance, uid, view.architectures.get(instance) or cluster_architecture(view))
 
 
 def _could_begin(instance: str, view: ClusterView) -> bool:
@@ -186,9 +194,8 @@ async def _dry_run_pod(instance: str, view: ClusterView, env: Env) -> None:
     Otherwise a missing priority class or a namespace policy would leave the cluster one instance short. Raises
     Forbidden, Invalid or WebhookUnavailable.
     """
-    uid = view.existing[Ref("PersistentVolumeClaim", instance)]["metadata"]["uid"]
     try:
-        await env.kube.create(pod(view.blueprint, instance, uid), dry_run=True)
+        await env.kube.create(_new_pod(instance, view), dry_run=True)
     except Conflict:
         return  # the name conflict is checked last, so admission has passed
     except Forbidden as e:

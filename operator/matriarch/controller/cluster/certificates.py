@@ -18,6 +18,7 @@ from matriarch.kube.client import Object
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.resources import names, secrets
+from matriarch.resources.metadata import with_metadata
 from matriarch.resources.pooler import hosts as pooler_hosts
 
 _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key", "previous.crt", *passwords.ENTRIES)
@@ -172,7 +173,7 @@ async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
     """Create the Secret, or replace exactly the version that was read, so two controllers never mix key pairs."""
     found = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
     if found is None:
-        return await env.kube.create(secret)
+        return await env.kube.create(with_metadata(view.blueprint.cluster, secret))
     old, new = found["metadata"], secret["metadata"]
     # Preserve labels and annotations that other clients added.
     kept = {key: {**(old.get(key) or {}), **(new.get(key) or {})} for key in ("labels", "annotations")}

@@ -31,17 +31,6 @@ async def delete_claim(namespace: str, cluster: str, name: str, uid: str, env: E
                 await env.kube.patch("Job", namespace, job["metadata"]["name"], shorter)
 
 
-def never_provisioned(claim: Object) -> bool:
-    """Return whether no volume was ever provisioned for the claim, for lack of a storage class or of capacity.
-
-    Such a claim is deleted so that the next resource of this name can request different storage.
-    """
-    spec = claim["spec"]
-    brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
-    pending = (claim.get("status") or {}).get("phase") == "Pending"
-    return pending and not brings and "deletionTimestamp" not in claim["metadata"]
-
-
 def _mounts(job: Object, claim: str) -> bool:
     volumes = job["spec"]["template"]["spec"].get("volumes") or ()
     return any((volume.get("persistentVolumeClaim") or {}).get("claimName") == claim for volume in volumes)

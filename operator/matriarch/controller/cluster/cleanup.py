@@ -12,8 +12,8 @@ import logging
 from collections.abc import Mapping
 
 from matriarch.controller.cluster.actions import delete_kept_secrets
-from matriarch.controller.cluster.claims import delete_claim, never_provisioned
-from matriarch.controller.cluster.facts import is_sqlite_claim
+from matriarch.controller.cluster.claims import delete_claim
+from matriarch.controller.cluster.facts import is_sqlite_claim, never_provisioned
 from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key

@@ -9,8 +9,10 @@ from secrets import token_urlsafe
 from typing import Any
 
 from matriarch.common import pki
+from matriarch.controller.cluster.drift import comparable, is_there
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.facts import Instance, Ref
+from matriarch.decide.cluster.hibernation import CLOSED_BY
 from matriarch.decide.cluster.plan import bootstrap
 from matriarch.decide.cluster.rollout import STANDBY_NEEDS
 from matriarch.kube.client import Object
@@ -20,6 +22,7 @@ from matriarch.resources import monitoring, names, secrets
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.claim import claim_notes, disruption_budget
 from matriarch.resources.config import KEY, config
+from matriarch.resources.metadata import with_metadata, with_recorded_metadata
 from matriarch.resources.pooler import pooler
 from matriarch.resources.rbac import access
 from matriarch.resources.services import services, slices
@@ -38,7 +41,7 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
             _ready_to_archive(_staged(view, instances) if valid else b, view, instances),
             _config_bootstrap(view),
             _published(view),
-            closed_by=view.closed_by,
+            closed_by=view.closed_by or (CLOSED_BY if view.hibernates else ""),
         ),
         *services(b),
         *slices(b, every),
@@ -47,12 +50,30 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
     there = sum(i.name in b.instances or (i.pod is not None and i.pod.ready) for i in instances)
     if (budget := disruption_budget(b, there)) is not None:
         objects.append(budget)
-    objects += pooler(b)
+    objects += [_pooler_deployment(view, o) if o["kind"] == "Deployment" else o for o in pooler(b)]
     passwords = {s: password_of(view.existing.get(Ref("Secret", s))) for s in credential_secrets(b)}
     objects += [credentials(view, secret, password) for secret, password in passwords.items() if password]
     objects.append(_insights_secret(view))
-    objects += [claim_notes(b, i.name) for i in instances if i.claim is not None and i.name in b.instances]
-    return {Ref(o["kind"], o["metadata"]["name"]): o for o in objects}
+    claims = [i.name for i in instances if i.claim is not None and i.name in b.instances]
+    objects += [claim_notes(b, name, view.architectures.get(name)) for name in claims]
+    return {Ref(o["kind"], o["metadata"]["name"]): with_metadata(b.cluster, o) for o in objects}
+
+
+def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
+    """Add the custom Pod metadata to a pooler's Deployment, and scale it to zero during hibernation.
+
+    A changed template replaces the Pods. It therefore keeps its earlier custom metadata until the Pods are replaced for
+    another reason, and `metadata.py` patches the Pods meanwhile.
+    """
+    spec, found = deployment["spec"], view.existing.get(Ref("Deployment", deployment["metadata"]["name"]))
+    template = with_metadata(view.blueprint.cluster, spec["template"])
+    running = found["spec"]["template"] if found is not None and found["spec"]["replicas"] else None
+    if running is not None and is_there(comparable(deployment)["spec"]["template"], running):
+        template = with_recorded_metadata(template, running)
+    return {
+        **deployment,
+        "spec": {**spec, "template": template, "replicas": 0 if view.hibernates else spec["replicas"]},
+    }
 
 
 def credential_secrets(b: Blueprint) -> list[str]:
@@ -79,7 +100,7 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
         password=password,
         authority=view.server_certificate.bundle(pki.text(view.authority, "ca.crt")),
     )
-    found = view.existing.get(Ref("Secret", secret))
+    made, found = with_metadata(b.cluster, made), view.existing.get(Ref("Secret", secret))
     return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type
 
 

@@ -27,6 +27,15 @@ def has_stale_annotations(wanted: Object, found: Object | None) -> bool:
     return not set(before.split()) <= set(now.split())
 
 
+def has_stale_source_ranges(wanted: Object, found: Object | None, manager: str) -> bool:
+    """Return whether a Service still has source ranges that were removed from the spec, and that `manager` set."""
+    key = "loadBalancerSourceRanges"
+    if wanted["kind"] != "Service" or found is None or key in wanted["spec"] or key not in found["spec"]:
+        return False
+    applied = (f for f in found["metadata"].get("managedFields") or () if f["manager"] == manager)
+    return any(f"f:{key}" in f.get("fieldsV1", {}).get("f:spec", {}) for f in applied)
+
+
 def comparable(wanted: Object) -> Object:
     """Return the desired object without the fields that cannot be compared directly.
 

@@ -13,6 +13,7 @@ from matriarch.decide.cluster.facts import (
     Agent,
     Archive,
     Claim,
+    Hibernation,
     Pod,
     Pooler,
     ReplicaFault,
@@ -137,6 +138,10 @@ def claim(obj: Object) -> Claim:
         requested=int(quantity(obj["spec"]["resources"]["requests"]["storage"])),
         version=(metadata.get("annotations") or {}).get(VERSION, ""),
         sqlite=is_sqlite_claim(obj),
+        unprovisioned=never_provisioned(obj),
+        has_provisioner="volume.kubernetes.io/storage-provisioner" in (metadata.get("annotations") or {}),
+        storage_class=obj["spec"].get("storageClassName") or "",
+        requested_class=(metadata.get("annotations") or {}).get(names.STORAGE_CLASS),
         bound=status.get("phase") == "Bound",
         terminating="deletionTimestamp" in metadata,
         capacity=int(quantity(capacity)) if capacity else None,
@@ -148,6 +153,17 @@ def claim(obj: Object) -> Claim:
     )
 
 
+def never_provisioned(claim: Object) -> bool:
+    """Return whether no volume was ever provisioned for the claim, for lack of a storage class or of capacity.
+
+    Such a claim is deleted so that the next resource of this name can request different storage.
+    """
+    spec = claim["spec"]
+    brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
+    pending = (claim.get("status") or {}).get("phase") == "Pending"
+    return pending and not brings and "deletionTimestamp" not in claim["metadata"]
+
+
 def is_sqlite_claim(obj: Object) -> bool:
     return bool((obj["metadata"].get("annotations") or {}).get(names.ENGINE) == "sqlite")
 
@@ -156,11 +172,14 @@ def pooler(obj: Object) -> Pooler:
     """Return the facts of a pooler's Deployment."""
     status = obj.get("status") or {}
     seen = status.get("observedGeneration") == obj["metadata"].get("generation")
+    failures = (c for c in status.get("conditions") or () if (c["type"], c["status"]) == ("ReplicaFailure", "True"))
     return Pooler(
         name=obj["metadata"]["name"],
         wanted=int(obj["spec"].get("replicas") or 0),
         ready=int(status.get("readyReplicas") or 0),
         current=int(status.get("updatedReplicas") or 0) if seen else 0,
+        # The message begins with the name of the rejected Pod, which differs in each attempt.
+        refusal=next((c.get("message", "").split(" is forbidden: ")[-1][:300] for c in failures), ""),
     )
 
 
@@ -210,6 +229,7 @@ def agent(answer: Object) -> Agent:
         total_bytes=disk.get("total_bytes") or None,
         archive=_archive(answer.get("archive")),
         claim=str(answer.get("claim_uid") or ""),
+        closed_by=str(answer.get("closed_by") or ""),
     )
 
 
@@ -251,7 +271,7 @@ def _known_lease(text: Any) -> LeaseState | None:
 def parse_saved_state(status: Object) -> SavedState:
     """Return the state that the previous reconcile saved in the status."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
-    rollout = status.get("rollout") or {}
+    rollout, hibernation = status.get("rollout") or {}, status.get("hibernation")
     conditions = {c.get("type"): c for c in status.get("conditions") or ()}
     ready, available = conditions.get("Ready") or {}, conditions.get("Available") or {}
     started = parse_timestamp(last.get("startedAt"))
@@ -279,6 +299,9 @@ def parse_saved_state(status: Object) -> SavedState:
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
         updating_since=parse_timestamp(rollout.get("beganAt")),
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
+        hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))
+        if hibernation
+        else None,
     )
 
 

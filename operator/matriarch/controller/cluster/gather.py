@@ -16,11 +16,18 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.model import refusals
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.controller.backup import auto_archive
+from matriarch.controller.cluster import architecture, ownership, passwords
 from matriarch.controller.cluster import facts as cluster_facts
-from matriarch.controller.cluster import ownership, passwords
 from matriarch.controller.cluster.certificates import certificates_of, status_credentials
 from matriarch.controller.cluster.desired import credential_secrets, desired_objects, password_of, surplus_objects
-from matriarch.controller.cluster.drift import comparable, has_stale_annotations, has_stale_pooler_entries, is_there
+from matriarch.controller.cluster.drift import (
+    comparable,
+    has_stale_annotations,
+    has_stale_pooler_entries,
+    has_stale_source_ranges,
+    is_there,
+)
+from matriarch.controller.cluster.hibernation import find_active_job
 from matriarch.controller.cluster.own_certificate import plan_own_certificate
 from matriarch.controller.cluster.spec import (
     desired_cluster,
@@ -31,7 +38,7 @@ from matriarch.controller.cluster.spec import (
     volume_conflicts,
 )
 from matriarch.controller.cluster.view import ERASING, ClusterView
-from matriarch.controller.env import Env
+from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
 from matriarch.decide.cluster.certificates import plan_certificates
@@ -165,8 +172,10 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         lease = await env.kube.get("Lease", key.namespace, key.name)
         problem = _store_lease(lease, view)
     refused += volume_conflicts(blueprint, instances)
-    if larger := larger_volumes(blueprint, instances):
-        facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, larger)))
+    view.architectures = await architecture.read_architectures(view, env)
+    refused += [] if accepted else architecture.selector_conflicts(view)
+    advice = filter(None, (larger_volumes(blueprint, instances), architecture.mixed_advice(view)))
+    facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, *advice)))
     without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
     await plan_own_certificate(view, env)
     wanted = desired_objects(view, instances, valid=not refused)
@@ -185,6 +194,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
             if not (is_there(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now))
             or has_stale_pooler_entries(obj, existing.get(ref))
             or has_stale_annotations(obj, existing.get(ref))
+            or has_stale_source_ranges(obj, existing.get(ref), MANAGER)
         ),
         surplus=tuple(surplus_objects(view)),
         taken=taken,
@@ -196,6 +206,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         restore_problem=restore_problem,
         restore_name=view.restore_name or view.facts.desired.restore_name,
         closed_for=closed_for,
+        active_job=await find_active_job(blueprint, env),
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
         tried_by=env.trials.tried_by(key, view.blueprint.image, view.now),

@@ -10,6 +10,7 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.cluster.cleanup import sweep
 from matriarch.controller.cluster.execute import NotGrown, execute
 from matriarch.controller.cluster.gather import gather, resource_of
+from matriarch.controller.cluster.metadata import sync_metadata
 from matriarch.controller.cluster.replica_sync import advance_sync, sooner_while_running
 from matriarch.controller.cluster.spec import Unreadable
 from matriarch.controller.cluster.status import refuse, report
@@ -61,8 +62,9 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
             if view.authority
             else None
         )
+        unpatched = None if view.facts.refusals else await sync_metadata(view.blueprint.cluster, view.existing, env)
         memory, refused = await execute(plan, view, env)
-        refused = refused or without or unkept
+        refused = refused or without or unkept or unpatched
     except Conflict:
         raise  # a concurrent write won; this is retried and not reported
     except (ApiError, Corrupt, Refused) as e:

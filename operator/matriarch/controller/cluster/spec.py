@@ -78,6 +78,8 @@ def desired_cluster(b: Blueprint) -> DesiredCluster:
         archive_trouble=auto_archive.abandon_reason(b.cluster),
         restore_name=restore_name,
         restore=restore,
+        storage_class=spec.storage.storage_class_name,
+        hibernate=bool(spec.hibernate),
     )
 
 
@@ -118,7 +120,10 @@ def _advice(b: Blueprint) -> list[str]:
     if len(b.instances) == 2 and b.defaults.sync.durability == "required":
         found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
     if b.cluster.spec.resources is not None and "cpu" in (b.cluster.spec.resources.limits or {}):
-        found.append("A CPU limit throttles an instance's heartbeats and can cause failovers; remove it.")
+        found.append(
+            "A CPU limit throttles an instance's heartbeats and can cause failovers; remove it. If a ResourceQuota "
+            "requires one, keep it well above the peak usage."
+        )
     limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
     if "memory" in limits and _buffers(b.defaults) >= quantity(limits["memory"]) * 3 / 4:
         found.append(

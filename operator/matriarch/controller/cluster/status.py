@@ -12,6 +12,7 @@ from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.controller.cluster import facts as cluster_facts
+from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import MANAGER, Env
 from matriarch.decide.backup import archive_health
@@ -20,8 +21,9 @@ from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
+from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import Condition, cluster_conditions, conditions
+from matriarch.decide.conditions import Condition, cluster_conditions, conditions, hibernation_conditions, possible_loss
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -49,6 +51,7 @@ OWN_CONDITIONS = frozenset(
         "InstanceWarnings",
         "FollowsSource",
         "Shipping",
+        "Hibernated",
     }
 )
 
@@ -100,14 +103,17 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
     now = cluster_facts.timestamp(view.now) or ""
     mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
     holder = view.answers.get(facts.holder or "")
-    own_conditions = [*_conditions(facts, verdict, view.now), *filter(None, [view.certificate_condition])]
+    own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
     status: Object = {
         "observedGeneration": metadata["generation"],
-        "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
+        "phase": phase(verdict),
         "conditions": conditions(before.get("conditions") or (), own_conditions, metadata["generation"], now),
         "instances": sum(i.pod is not None for i in mine),
         "readyInstances": sum(_ready(i) for i in mine),
         "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),
+        "awaitsVolumes": has_no_volumes(facts) or None,
+        "architecture": cluster_architecture(view),
+        "hibernation": _hibernation(memory),
         "selector": names.selector_text(b.name),
         "instanceStatuses": [_instance(i, view) for i in mine],
         "effective": _effective(view),
@@ -141,7 +147,19 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
     return without_none(status)
 
 
-def _conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
+def phase(verdict: Verdict) -> str:
+    return "Ready" if verdict.standing is Readiness.READY and verdict.reason != "Hibernated" else verdict.reason
+
+
+def _hibernation(memory: SavedState) -> Object | None:
+    found = memory.hibernation
+    return {"state": found.state, "since": cluster_facts.timestamp(found.since)} if found is not None else None
+
+
+def _conditions(facts: ClusterSnapshot, verdict: Verdict, memory: SavedState, now: datetime) -> list[Condition]:
+    if facts.desired.hibernate and memory.hibernation is not None and memory.hibernation.state != "Waking":
+        stopped = memory.hibernation.state == "Hibernated"
+        return [*hibernation_conditions(verdict, stopped=stopped), *filter(None, [possible_loss(facts)])]
     mine = cluster_conditions(facts, verdict, now)
     if (wal := archive_health.condition(facts)) is not None:
         mine.append(wal)
@@ -206,14 +224,14 @@ def _ready(i: Instance) -> bool:
 
 def _instance(i: Instance, view: ClusterView) -> Object:
     answer = view.answers.get(i.name) or {}
-    lease = view.facts.lease
+    lease, stopped = view.facts.lease, view.facts.desired.hibernate and i.pod is None
     named = lease is not None and answer.get("incarnation") in {
         v.incarnation for v in lease.voters if v.instance == i.name
     }
     found = {
         "name": i.name,
         "role": answer.get("role") or "none",
-        "state": answer.get("state") or "unreachable",
+        "state": answer.get("state") or ("hibernated" if stopped else "unreachable"),
         "ready": _ready(i),
         "timeline": answer.get("timeline"),
         "lsn": answer.get("lsn"),
@@ -227,7 +245,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
         "node": (i.pod.node if i.pod is not None else "") or None,
         "address": (i.pod.ip if i.pod is not None else "") or None,
         "pendingRestart": bool(i.agent is not None and i.agent.pending),
-        "message": _message(i) or None,
+        "message": None if stopped else _message(i) or None,
     }
     return without_none(found)
 

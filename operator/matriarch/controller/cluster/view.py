@@ -10,6 +10,7 @@ from typing import Any
 from matriarch.common import pki
 from matriarch.controller.agent_client import AgentCredentials
 from matriarch.decide.cluster.facts import ClusterSnapshot, Ref
+from matriarch.decide.cluster.hibernation import is_stopping
 from matriarch.decide.cluster.server_certificate import ServerCertificate
 from matriarch.decide.conditions import Condition
 from matriarch.decide.ha.lease_codec import LeaseRead
@@ -38,6 +39,12 @@ class ClusterView:
     restore_name: str = ""  # name of the Restore that has suspended this cluster
     closed_by: str = ""  # uid of the Restore that blocks client connections
     sync: Object | None = None  # the new `status.sync`
+    architectures: dict[str, str] = field(default_factory=dict)  # of each instance's data, where known
+
+    @property
+    def hibernates(self) -> bool:
+        """Whether the cluster is hibernated, or its shutdown for that has begun."""
+        return self.facts.desired.hibernate and is_stopping(self.facts.memory)
 
     @property
     def there(self) -> set[str]:

@@ -17,6 +17,7 @@ from datetime import datetime
 
 from matriarch.common.errors import Refused
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.admission import pod_refusal, require_admissible_pod
 from matriarch.controller.jobs.status import ABSENT, JobStatus, job_status
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
@@ -39,6 +40,8 @@ async def create_job(env: Env, template: JobTemplate, build: Callable[[JobTempla
 
 async def create_if_absent(env: Env, manifest: Object) -> None:
     """Create an object. If the name is taken, the next reconcile sees whether that object is ours."""
+    if manifest["kind"] == "Job":
+        await require_admissible_pod(env, manifest)
     try:
         await env.kube.create(manifest)
     except Conflict as e:
@@ -57,7 +60,13 @@ async def read_job(env: Env, namespace: str, name: str, owner_uid: str, now: dat
     found = await env.kube.get("Job", namespace, name)
     if found is None or all(ref.get("uid") != owner_uid for ref in found["metadata"].get("ownerReferences") or ()):
         return ABSENT
-    return job_status(found, await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name}), now)
+    pods = await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name})
+    status = job_status(found, pods, now)
+    needs_pod = status.active and not status.suspended and all(p["status"].get("phase") == "Failed" for p in pods)
+    if needs_pod and status.job is not None and (refusal := await pod_refusal(env, found)) is not None:
+        waiting = f"The Pod of Job {name} is refused: {refusal.said[:500].rstrip('.')}."
+        return replace(status, job=replace(status.job, waiting=waiting))
+    return status
 
 
 async def clean_up(env: Env, status: JobStatus, *, delete: bool = False) -> None:

@@ -97,7 +97,7 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         podless=podless,
         out_of_memory=last.get("reason") == "OOMKilled",
     )
-    report = next((found for pod in newest_first if (found := _report(pod)) is not None), None)
+    report = next((found for pod in newest_first if (found := pod_result(pod)) is not None), None)
     suspended = bool((job.get("spec") or {}).get("suspend"))
     stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
     return JobStatus(job=facts, manifest=job, suspended=suspended, stuck=stuck, report=report)
@@ -142,7 +142,7 @@ def _end(pod: Object) -> Object:
     return {}
 
 
-def _report(pod: Object) -> job_result.Result | None:
+def pod_result(pod: Object) -> job_result.Result | None:
     text = _end(pod).get("message") or ""
     try:
         return job_result.Result.from_json(text) if text else None

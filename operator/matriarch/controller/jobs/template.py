@@ -14,10 +14,12 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.restore import credentials
 from matriarch.jobs import spec as job_spec
+from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
 from matriarch.repository import spec as repository_spec
 from matriarch.resources import names, sqlite
+from matriarch.resources.architecture import job_selector
 from matriarch.resources.job import JobTemplate, deadline
 from matriarch.resources.store_secrets import key_files
 
@@ -58,6 +60,8 @@ def job_template(
     )
     tls, password = _credentials(kind, context)
     scheduling = cluster.spec.scheduling if cluster else None
+    physical = kind.task == "recover" or (isinstance(payload, DrillTask) and payload.method == "physical")
+    architecture = job_selector(cluster) if physical and cluster is not None else {}
     return JobTemplate(
         name=name,
         namespace=context.namespace,
@@ -74,7 +78,7 @@ def job_template(
         keys=key_files(place.key, place.earlier) if place and place.key is not None else (),
         store=store.store_files(place, deleting=kind.store == "delete") if place else (),
         claim=store.claim(place) if place else None,
-        node_selector=dict((scheduling.node_selector if scheduling else None) or {}),
+        node_selector=architecture | ((scheduling.node_selector if scheduling else None) or {}),
         tolerations=tuple(
             t.model_dump(by_alias=True, exclude_none=True)
             for t in (scheduling.tolerations if scheduling else None) or ()
@@ -86,6 +90,7 @@ def job_template(
         keep=kind.starts_suspended,
         memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),
         deadline=deadline(kind.label, spec.max_rate),
+        database_cluster=cluster,
     )
 
 

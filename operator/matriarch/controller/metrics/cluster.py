@@ -22,13 +22,15 @@ def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
     """Return the metrics of a DatabaseCluster. Unknown values are omitted."""
     spec, status = resource.get("spec") or {}, resource.get("status") or {}
     conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())
+    if hibernates := any(kind == "Hibernated" for kind, _, _ in conditions):  # an intended stop must raise no alert
+        conditions = tuple(condition for condition in conditions if condition[0] != "Available")
     epoch = (status.get("leadership") or {}).get("epoch")
     gauges = {
         "matriarch_cluster_new": float(_is_new(status, epoch, conditions)),
         "matriarch_cluster_instances_ready": float(status.get("readyInstances") or 0),
     }
     if (wanted := spec.get("instances")) is not None:
-        gauges["matriarch_cluster_instances_wanted"] = float(wanted)
+        gauges["matriarch_cluster_instances_wanted"] = 0.0 if hibernates else float(wanted)
     if epoch is not None:
         gauges["matriarch_cluster_epoch"] = float(epoch)
     late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose

@@ -16,6 +16,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import delete_stuck_pods
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.restore import application
+from matriarch.decide.cluster import hibernation
 from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
@@ -35,6 +36,8 @@ async def update_client_access(namespace: str, cluster: str, env: Env) -> tuple[
     document = _document(found)
     before = str(document.get("closed_by") or "")
     uid, name = await _wanted(namespace, cluster, env)
+    if not uid and before == hibernation.CLOSED_BY:
+        return "", ""  # the cluster reconciler admits clients again when the cluster wakes
     if not uid and before and (pod := await _still_writes(namespace, cluster, env)):
         # The Restore is gone but its Pod still runs. Clients would write to data that is about to be replaced.
         uid, name = before, f"Pod {pod} of a deleted Restore"

@@ -22,8 +22,8 @@ RESTORED_BY = "matriarch.dev/restored-by"
 RESTORED_FROM = "matriarch.dev/restored-from"
 
 _GIB = 1024**3
-_OWN = ("primary", "replica")
-"""Spec fields that describe the source cluster's current roles instead of its configuration. They are not copied."""
+_OWN = ("primary", "replica", "hibernate", "services")
+"""Spec fields that describe the source cluster's current roles and public addresses. They are not copied."""
 
 
 def new_cluster_manifest(
@@ -59,6 +59,8 @@ def new_cluster_manifest(
     if physical:
         _check_volume_size(spec, checked)
         notes[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
+        if source is not None and source.status.architecture:
+            notes[names.ARCHITECTURE] = source.status.architecture
     return {
         "kind": "DatabaseCluster",
         "metadata": {

@@ -32,7 +32,15 @@ from matriarch.controller.schedule import retention as schedule_retention
 from matriarch.controller.schedule.drill import DrillState
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.decide.backup.chain import MAX_INCREMENTS
-from matriarch.decide.backup.schedule import Run, RunPhase, ScheduleFacts, SchedulePlan, plan_schedule, run_name
+from matriarch.decide.backup.schedule import (
+    CLUSTER_LOOK,
+    Run,
+    RunPhase,
+    ScheduleFacts,
+    SchedulePlan,
+    plan_schedule,
+    run_name,
+)
 from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
@@ -55,6 +63,8 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         return None
     schedule = BackupSchedule.model_validate(found)
     context = await gather(key.namespace, schedule.spec.cluster, env)
+    if context.hibernates:
+        schedule = schedule.model_copy(update={"spec": schedule.spec.model_copy(update={"suspend": True})})
     drill = await schedule_drill.read_drill_state(found, schedule, context, env, cron.resumed_at(schedule, context.now))
     doubt = drill_status.retention_hold_reason(schedule, drill.status)
     retention = await schedule_retention.read_retention_state(schedule, context, env, doubt)
@@ -81,6 +91,8 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
         env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # the cluster's backup health may have changed
     again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
+    if context.hibernates:
+        again.append(CLUSTER_LOOK.total_seconds())  # no event tells the schedule that the cluster wakes
     if retains or (retention.run is not None and retention.run.state == "active"):
         again.append(RETENTION_LOOK)
     return min(again, default=None)
@@ -106,6 +118,7 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
         since=cron.changed_at(schedule, context.now),
         suspended=bool(spec.suspend),
         resumed=cron.resumed_at(schedule, context.now),
+        hibernated=context.hibernates,
         last_run=parse_time(status.last_run),
         runs=tuple(
             replace(
@@ -233,7 +246,10 @@ async def _report(
     wanted = [*readiness_conditions(plan.verdict), *drill.conditions]
     suspended = bool(schedule.spec.suspend)
     was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
-    if suspended or was_suspended:
+    if context.hibernates:
+        message = f"Scheduled backups are suspended while DatabaseCluster {context.name} hibernates."
+        wanted.append(Condition("Suspended", "True", "ClusterHibernated", message))
+    elif suspended or was_suspended:
         message = "Scheduled backups are suspended." if suspended else "Scheduled backups have resumed."
         wanted.append(
             Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 
 from matriarch.controller.cluster.actions import delete_kept_secrets
-from matriarch.controller.cluster.claims import delete_claim, never_provisioned
+from matriarch.controller.cluster.claims import delete_claim
+from matriarch.controller.cluster.facts import never_provisioned
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object

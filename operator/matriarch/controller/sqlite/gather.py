@@ -75,6 +75,8 @@ async def gather(resource: Object, env: Env) -> SqliteView:
         refusals=tuple(refused),
         taken=taken,
         awaits_restore=restore is not None,
+        storage_class=cluster.spec.storage.storage_class_name,
+        hibernate=bool(cluster.spec.hibernate),
         ignored_annotations=tuple(a for a in (names.SWITCHOVER, names.TAKEOVER) if a in cluster.metadata.annotations),
     )
     return SqliteView(

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.drift import has_stale_annotations, is_there
+from matriarch.controller.cluster.metadata import sync_metadata
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.sqlite.gather import SqliteView, gather
 from matriarch.controller.sqlite.restore import node_of_source
 from matriarch.controller.sqlite.status import report
+from matriarch.decide.cluster import storage_class
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.sqlite.cluster import SqlitePlan, not_grown, plan_cluster
 from matriarch.decide.verdict import Readiness, Verdict
@@ -28,7 +30,12 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     verdict, interval = plan.verdict, view.blueprint.defaults.health_interval_milliseconds / 1000
     try:
         if plan.manage:
+            unpatched = await sync_metadata(view.blueprint.cluster, view.existing, env)
             verdict = await _execute(plan, view, env)
+            if unpatched is not None:
+                raise unpatched
+            if view.facts.awaits_volume and not plan.delete_pod:
+                verdict = storage_class.diagnose(view.facts.claim, view.facts.pod, env.now()) or verdict
     except (Forbidden, Invalid, WebhookUnavailable) as error:
         reason = "Forbidden" if isinstance(error, Forbidden) else "ObjectRefused"
         message = f"{error}. The operator will retry; fix the cause if the error persists."
@@ -62,8 +69,10 @@ async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
         )
     if plan.delete_pod and facts.pod is not None:
         await env.kube.delete("Pod", b.namespace, facts.instance, uid=facts.pod.uid)
-        message = f"Pod {facts.instance}: it {'has terminated' if facts.pod.finished else 'is outdated'}."
+        message = f"Pod {facts.instance}: {plan.why_deleted}."
         await env.recorder.record(view.resource, "PodDeleted", message, kind="Normal")
+    if plan.discard_claim:
+        await env.kube.delete("PersistentVolumeClaim", b.namespace, facts.instance, uid=uid)
     if plan.grow_claim:
         larger = {"spec": {"resources": {"requests": {"storage": b.cluster.spec.storage.size}}}}
         try:

@@ -7,14 +7,14 @@ from datetime import datetime, timedelta
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import address
-from matriarch.controller.cluster.status import own_fields, without_none, write
+from matriarch.controller.cluster.status import own_fields, phase, without_none, write
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.gather import SqliteView
 from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.conditions import conditions
 from matriarch.decide.sqlite.cluster import cluster_conditions, is_pod_ready
 from matriarch.decide.sqlite.litestream import shipping_condition
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names, sqlite
 
@@ -44,23 +44,25 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
     b, facts, ready = view.blueprint, view.facts, is_pod_ready(view.facts)
     generation, previous = b.cluster.metadata.generation, (view.resource.get("status") or {}).get("conditions") or ()
     shipping = shipping_condition(view.shipping.facts if view.shipping is not None else None, now)
+    wanted = [*cluster_conditions(facts, verdict), *([] if facts.hibernates else [shipping])]
     instance = {
         "name": facts.instance,
         "role": "primary",
-        "state": "running" if ready else "waiting",
+        "state": "running" if ready else "hibernated" if facts.hibernates else "waiting",
         "ready": ready,
         "node": (facts.pod.node if facts.pod is not None else "") or None,
         "address": (facts.pod.ip if facts.pod is not None else "") or None,
     }
     status = {
         "observedGeneration": generation,
-        "phase": "Ready" if verdict.standing is Readiness.READY else verdict.reason,
-        "conditions": conditions(previous, [*cluster_conditions(facts, verdict), shipping], generation, rfc3339(now)),
+        "phase": phase(verdict),
+        "conditions": conditions(previous, wanted, generation, rfc3339(now)),
         "instances": int(facts.pod is not None),
         "readyInstances": int(ready),
         "primary": facts.instance if ready else None,
         "instanceStatuses": [without_none(instance)],
         "volumeSize": size_text(facts.claim.requested) if facts.claim is not None else None,
+        "awaitsVolumes": facts.awaits_volume or None,
         "selector": names.selector_text(b.name),
         "systemIdentifier": view.identifier if facts.established or ready else None,
         "effective": _effective(view),

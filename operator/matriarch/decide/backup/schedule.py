@@ -72,6 +72,8 @@ class ScheduleFacts(CronFacts):
     keep_complete: int
     keep_failed: int
     retention_run: RetentionRun | None
+    hibernated: bool = False
+    """Whether the schedule is suspended because its cluster hibernates."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,7 +176,8 @@ def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -
             "The cron expression never fires: no date matches it. Correct spec.cron, for example to `0 2 * * *`.",
         )
     if facts.suspended:
-        return Verdict(Readiness.READY, "Suspended", "Suspended: no backups are made until spec.suspend is false.")
+        until = "the cluster wakes" if facts.hibernated else "spec.suspend is false"
+        return Verdict(Readiness.READY, "Suspended", f"Suspended: no backups are made until {until}.")
     if facts.missing is not None:
         return Verdict(
             Readiness.WORKING if facts.missing < CLUSTER_WITHIN else Readiness.STALLED,

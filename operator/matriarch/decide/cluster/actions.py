@@ -159,6 +159,14 @@ class DeleteClaim:
 
 
 @dataclass(frozen=True, slots=True)
+class DiscardClaim:
+    """Delete a PVC that never got a volume, so that it is created again with the corrected storage class."""
+
+    instance: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True)
 class RestartPostgres:
     """Ask an agent to restart PostgreSQL within its Pod."""
 
@@ -213,6 +221,7 @@ Action = (
     | CreatePod
     | DeletePod
     | DeleteClaim
+    | DiscardClaim
     | RestartPostgres
     | BeginSwitchover
     | TakeOver

@@ -142,7 +142,8 @@ def describe_unready_poolers(facts: ClusterSnapshot) -> str:
         if found is None:
             messages.append(f"{name} is being created")
         elif min(found.ready, found.current) < found.wanted:
-            messages.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready")
+            cause = f" ({found.refusal})" if found.refusal else ""
+            messages.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready{cause}")
     return "; ".join(messages)
 
 

@@ -48,6 +48,8 @@ class DesiredCluster:
     archive_trouble: str = ""  # why automatically enabled WAL archiving was abandoned
     restore: str = ""  # UID of the Restore that fills the first volume, set when the cluster was created
     restore_name: str = ""
+    storage_class: str | None = None  # None means the default class
+    hibernate: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,10 @@ class Claim:
     capacity: int | None = None  # the volume's actual size, or None if not reported
     resizing: str = ""  # what the PVC reports about a resize
     sqlite: bool = False  # it belongs to a SQLite cluster
+    unprovisioned: bool = False  # it never had a volume, and names no existing volume or snapshot
+    has_provisioner: bool = False  # Kubernetes has asked a provisioner for its volume
+    storage_class: str = ""
+    requested_class: str | None = None  # the spec's class when it was created, "" for the default; None if unknown
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +186,7 @@ class Agent:
     total_bytes: int | None = None
     archive: Archive | None = None
     claim: str = ""  # UID of the PVC that its Pod was created with
+    closed_by: str = ""  # what it has disconnected all clients for
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +197,7 @@ class Pooler:
     wanted: int
     ready: int
     current: int
+    refusal: str = ""  # why its Pods cannot be created
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +229,14 @@ class Switchover:
 
 
 @dataclass(frozen=True, slots=True)
+class Hibernation:
+    """How far hibernation has come: `Stopping`, `Hibernated` or `Waking`."""
+
+    state: str
+    since: datetime
+
+
+@dataclass(frozen=True, slots=True)
 class SavedState:
     """The state that is carried from one reconcile to the next. It is stored only in the status."""
 
@@ -236,6 +252,7 @@ class SavedState:
     current_generation: int | None = None  # the last spec generation at which every Pod was up to date
     updating_since: datetime | None = None  # set while Pods are replaced for an operator upgrade
     placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last reconcile
+    hibernation: Hibernation | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,6 +285,7 @@ class ClusterSnapshot:
     tried_by: str = ""  # another cluster that tries the desired image first, because no Pod has been ready with it yet
     closed_for: str = ""  # the operation that replaces the data in place, during which clients are refused
     policy_noted: bool = True  # the Lease records the same deletion policy as the spec
+    active_job: str = ""  # if the spec asks for hibernation: a Job that still needs the database
 
     @property
     def held(self) -> bool:

@@ -15,7 +15,16 @@ from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from matriarch.decide.cluster import name_conflicts, rollout, switchover, takeover_request, terminating_pvcs, upgrade
+from matriarch.decide.cluster import (
+    hibernation,
+    name_conflicts,
+    rollout,
+    storage_class,
+    switchover,
+    takeover_request,
+    terminating_pvcs,
+    upgrade,
+)
 from matriarch.decide.cluster.actions import (
     Action,
     Announce,
@@ -26,6 +35,7 @@ from matriarch.decide.cluster.actions import (
     CreatePod,
     DeleteClaim,
     DeletePod,
+    DiscardClaim,
     FinishErasure,
     ForgetErasure,
     GrowClaim,
@@ -106,10 +116,33 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         actions.append(CreateLease(bootstrap(facts.desired), facts.desired.replica, facts.desired.restore))
     elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.desired.instances:
         actions.append(MoveBootstrap(bootstrap(facts.desired)))
+    if discarded := _discard_wrong_class(facts):
+        verdict = Verdict(Readiness.WORKING, "Creating", "Recreating the PVCs with the corrected storage class.")
+        return Plan((*actions, *discarded), verdict, memory, SOON)
     if facts.held:
         return _held(facts, memory, actions)
     if facts.lease is not None and facts.lease.replacing:
         return _restored(facts, facts.lease, memory, [*actions, *rollout.replace_broken_pods(facts, now)])
+    if not facts.desired.hibernate:
+        return hibernation.wake(_running(facts, memory, actions, now), facts, now)
+    if waits_for := hibernation.obstacle(facts, memory):
+        return hibernation.postpone(hibernation.wake(_running(facts, memory, actions, now), facts, now), waits_for)
+    return hibernation.stop(facts, memory, actions, now)
+
+
+def _discard_wrong_class(facts: ClusterSnapshot) -> list[Action]:
+    """Delete the unprovisioned PVCs of a new cluster whose storage class was corrected, and their pending Pods."""
+    actions: list[Action] = []
+    for i in facts.instances if facts.lease is not None and facts.lease.epoch == 0 else ():
+        if i.claim is not None and storage_class.has_wrong_class(i.claim, i.pod, facts.desired.storage_class):
+            if i.pod is not None:
+                actions.append(DeletePod(i.name, i.pod.uid, "the storage class was corrected"))
+            actions.append(DiscardClaim(i.name, i.claim.uid))
+    return actions
+
+
+def _running(facts: ClusterSnapshot, memory: SavedState, actions: list[Action], now: datetime) -> Plan:
+    """Plan for a cluster whose instances should run."""
     actions += _volumes_and_pods(facts)
     leaving = _leaving(facts)
     actions += leaving
@@ -118,6 +151,8 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     verdict = upgrade.note_pending_upgrade(
         facts, replica_cluster_status.assess(facts) or assess(facts, memory, note, now)
     )
+    if storage_class.has_no_volumes(facts):
+        verdict = next(filter(None, (storage_class.diagnose(i.claim, i.pod, now) for i in facts.instances)), verdict)
     memory = upgrade.update_saved_state(facts, memory, verdict)
     if verdict.standing is Readiness.READY and not actions:
         return Plan((), verdict, memory, facts.desired.health_interval)

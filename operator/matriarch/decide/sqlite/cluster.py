@@ -9,9 +9,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from matriarch.common.progress import size
+from matriarch.decide.cluster import hibernation, storage_class
 from matriarch.decide.cluster.facts import Claim, Pod
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import Condition, readiness_conditions
+from matriarch.decide.conditions import Condition, hibernation_conditions, readiness_conditions
 from matriarch.decide.sqlite.report import Report
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -39,6 +40,18 @@ class SqliteFacts:
     awaits_restore: bool = False
     """Whether the Restore that created the cluster is still running."""
     ignored_annotations: tuple[str, ...] = ()
+    storage_class: str | None = None
+    hibernate: bool = False
+
+    @property
+    def awaits_volume(self) -> bool:
+        """Whether the cluster is new and has no volume yet, so that its storage class may still change."""
+        return not self.established and (self.claim is None or self.claim.unprovisioned)
+
+    @property
+    def hibernates(self) -> bool:
+        """Whether the Pod should be stopped. A terminating PVC would be deleted with it."""
+        return self.hibernate and not self.awaits_restore and _obstacle(self) is None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,9 +60,12 @@ class SqlitePlan:
     manage: bool = True
     """False if no object may be changed."""
     create_claim: bool = False
+    discard_claim: bool = False
+    """Delete the PVC, which never got a volume, because the storage class was corrected."""
     grow_claim: bool = False
     create_pod: bool = False
     delete_pod: bool = False
+    why_deleted: str = ""
     publish_secret: bool = False
     """An application that reads the Secret cannot start without it, so it never sees a missing or unrestored file."""
 
@@ -59,6 +75,20 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
     if (obstacle := _obstacle(facts)) is not None:
         return SqlitePlan(verdict=obstacle, manage=False)
     claim, pod = facts.claim, facts.pod
+    stoppable = pod is not None and not pod.terminating
+    if facts.awaits_volume and storage_class.has_wrong_class(claim, pod, facts.storage_class):
+        verdict = Verdict(Readiness.WORKING, "Creating", "Recreating the PVC with the corrected storage class.")
+        why = "the storage class was corrected"
+        return SqlitePlan(verdict=verdict, discard_claim=True, delete_pod=stoppable, why_deleted=why)
+    if facts.hibernates:
+        stopping = Verdict(Readiness.WORKING, "Hibernating", f"Stopping {facts.instance}.")
+        return SqlitePlan(
+            verdict=hibernation.HIBERNATED if pod is None else stopping,
+            create_claim=claim is None,
+            delete_pod=stoppable,
+            why_deleted="the cluster hibernates",
+            publish_secret=facts.established,
+        )
     replace_pod = pod is not None and not pod.terminating and (pod.finished or pod.hash != facts.pod_hash)
     verdict = availability(facts)
     if verdict.standing is Readiness.READY:
@@ -74,6 +104,7 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
         grow_claim=claim is not None and claim.bound and claim.requested < facts.storage_bytes,
         create_pod=pod is None,
         delete_pod=replace_pod,
+        why_deleted="it has terminated" if pod is not None and pod.finished else "it is outdated",
         publish_secret=(facts.established or is_pod_ready(facts)) and not facts.awaits_restore,
     )
 
@@ -147,6 +178,8 @@ def not_grown(facts: SqliteFacts, error: str) -> Verdict:
 
 def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     """Return the cluster's conditions, except those of the backup reconciler."""
+    if facts.hibernates:
+        return hibernation_conditions(verdict, stopped=facts.pod is None)
     found, report = readiness_conditions(verdict), facts.report
     available = availability(facts)
     if available.standing is Readiness.READY:

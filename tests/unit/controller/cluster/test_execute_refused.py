@@ -242,7 +242,7 @@ async def _went(monkeypatch: pytest.MonkeyPatch, there: tuple[Ref, ...], taken: 
     async def done(*_: object, **__: object) -> bool:
         return True
 
-    monkeypatch.setattr(actions, "pod", lambda *_: {})
+    monkeypatch.setattr(actions, "_new_pod", lambda *_: {})
     monkeypatch.setattr(actions, "_begins", done)
     blueprint = SimpleNamespace(name="orders", namespace="prod")
     view: Any = SimpleNamespace(

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 
+from matriarch.common.architecture import process_architecture
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
@@ -171,6 +172,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
                     [request.key] if request.key else [],
                     lambda b: _all_objects_exist(request.store, b) and _has_parent(request.store, base),
                     next_xid=ended.next_xid,
+                    architecture=process_architecture(),  # the files are read on the server's own machine
                     summaries=summaries,
                 )
             )

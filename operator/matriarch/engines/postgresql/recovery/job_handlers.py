@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from matriarch.common.architecture import restore_warnings
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql import subscriptions
 from matriarch.engines.postgresql.recovery.plan import await_archived, plan_recovery
@@ -34,7 +35,10 @@ async def run_recovery(job: Job, task: RecoverTask) -> Result:
         reason=Reason.COMPLETED,
         message=message,
         recover=done,
-        warnings=subscriptions.warnings(done.subscriptions, own=done.own),
+        warnings=(
+            *restore_warnings(done.backup_architecture),
+            *subscriptions.warnings(done.subscriptions, own=done.own),
+        ),
     )
 
 

@@ -25,6 +25,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from matriarch.common.architecture import node_architecture
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
@@ -300,6 +301,8 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
         reused=request.tracker.reused,
         subscriptions=replayed.subscriptions,
         own=_is_own(request, way),
+        architecture=node_architecture(),
+        backup_architecture=way.opened.manifest.architecture,
     )
     if control.timeline != replayed.timeline or _control(new).timeline != replayed.timeline:
         raise Corrupt(

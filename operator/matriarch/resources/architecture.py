@@ -1,0 +1,41 @@
+"""Keep the Pods that run PostgreSQL on a cluster's files on one CPU architecture (see `common/architecture.py`)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.resources import names
+
+Object = dict[str, Any]
+
+NODE_LABEL = "kubernetes.io/arch"
+
+
+def selected_architecture(cluster: DatabaseCluster) -> str | None:
+    """Return the architecture that the spec's node selector asks for."""
+    scheduling = cluster.spec.scheduling
+    return ((scheduling.node_selector if scheduling else None) or {}).get(NODE_LABEL)
+
+
+def inherited_architecture(cluster: DatabaseCluster) -> str | None:
+    """Return the architecture of the cluster that this one is restored from, unless the spec selects one."""
+    return None if selected_architecture(cluster) else cluster.metadata.annotations.get(names.ARCHITECTURE)
+
+
+def job_selector(cluster: DatabaseCluster) -> dict[str, str]:
+    """Return the node selector for a Job that runs PostgreSQL on a physical backup of the cluster."""
+    architecture = cluster.status.architecture or inherited_architecture(cluster)
+    return {NODE_LABEL: architecture} if architecture else {}
+
+
+def pin_instance(pod_spec: Object, cluster: str, architecture: str | None) -> None:
+    """Restrict an instance to `architecture` or, while that is unknown, to the architecture of the other instances.
+
+    The scheduler waives the second rule for the first instance.
+    """
+    if architecture:
+        pod_spec["nodeSelector"] = {NODE_LABEL: architecture, **pod_spec.get("nodeSelector", {})}
+    else:
+        same = {"labelSelector": {"matchLabels": names.selector(cluster)}, "topologyKey": NODE_LABEL}
+        pod_spec["affinity"]["podAffinity"] = {"requiredDuringSchedulingIgnoredDuringExecution": [same]}

@@ -1,0 +1,76 @@
+"""Put the labels and annotations of `spec.metadata` on a cluster's objects.
+
+An object gets them when it is created, because admission policies may require them. Later changes are merge patches, so
+that no Pod restarts. The annotation `RECORD` lists the keys that came from the spec, which tells a key that was removed
+from the spec from one that another tool added.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, get_args
+
+from matriarch.api.cluster.metadata import ObjectKind
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.resources import names
+
+Object = dict[str, Any]
+
+RECORD = "matriarch.dev/custom-metadata"
+"""A list such as `labels:team annotations:example.com/owner`."""
+KINDS: tuple[str, ...] = get_args(ObjectKind)
+_SECTIONS = ("labels", "annotations")
+
+
+def with_metadata(cluster: DatabaseCluster, obj: Object) -> Object:
+    """Return a new object's manifest with the custom metadata. A manifest without a kind is a Pod template."""
+    custom, metadata = _custom(cluster, obj), obj["metadata"]
+    merged = {section: {**metadata.get(section, {}), **values} for section, values in custom.items() if values}
+    return {**obj, "metadata": {**metadata, **merged}}
+
+
+def with_recorded_metadata(template: Object, source: Object) -> Object:
+    """Return `template` with the custom metadata that `source` has, instead of its own."""
+    metadata = dict(template["metadata"])
+    for section in _SECTIONS:
+        own = {k: v for k, v in metadata.get(section, {}).items() if k not in _recorded(template, section)}
+        kept = {k: v for k, v in source["metadata"].get(section, {}).items() if k in _recorded(source, section)}
+        metadata[section] = own | kept
+    return {**template, "metadata": metadata}
+
+
+def has_record(obj: Object) -> bool:
+    return RECORD in (obj["metadata"].get("annotations") or {})
+
+
+def metadata_patch(cluster: DatabaseCluster, obj: Object) -> Object:
+    """Return the changes to an existing object's labels and annotations. None removes a key."""
+    patch = {}
+    for section, values in _custom(cluster, obj).items():
+        present = obj["metadata"].get(section) or {}
+        wanted: Mapping[str, str | None] = {**dict.fromkeys(_recorded(obj, section)), **values}
+        if changes := {key: value for key, value in wanted.items() if present.get(key) != value}:
+            patch[section] = changes
+    return patch
+
+
+def _custom(cluster: DatabaseCluster, obj: Object) -> dict[str, dict[str, str]]:
+    """Return the labels and annotations that the spec gives this object, including the record of them."""
+    kind, metadata = obj.get("kind", "Pod"), obj["metadata"]
+    custom: dict[str, dict[str, str]] = {section: {} for section in _SECTIONS}
+    for entry in cluster.spec.metadata or ():
+        named = entry.service is None or (kind, metadata.get("name")) == ("Service", f"{cluster.name}-{entry.service}")
+        if named and kind in (entry.kinds or KINDS):
+            custom["labels"] |= entry.labels or {}
+            custom["annotations"] |= entry.annotations or {}
+    if kind == "Pod" and names.BACKUP_OF_LABEL in (metadata.get("labels") or {}):  # a Job's own annotations win
+        custom["annotations"] = {k: v for k, v in custom["annotations"].items() if k not in names.NOT_EVICTED}
+    if record := [f"{section}:{key}" for section, values in custom.items() for key in sorted(values)]:
+        custom["annotations"][RECORD] = " ".join(record)
+    return custom
+
+
+def _recorded(obj: Object, section: str) -> list[str]:
+    entries = (obj["metadata"].get("annotations") or {}).get(RECORD, "").split()
+    keys = [entry.removeprefix(f"{section}:") for entry in entries if entry.startswith(f"{section}:")]
+    return [*keys, RECORD] if section == "annotations" else keys

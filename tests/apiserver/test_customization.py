@@ -1,0 +1,328 @@
+"""Customization on a real API server: metadata, Services, sidecars, quotas, storage classes and hibernation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from matriarch.controller.metrics.cluster import cluster_gauges
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Invalid
+from matriarch.resources import names
+from matriarch.resources.metadata import KINDS
+from tests.apiserver import recovery_world, sqlite_world
+from tests.apiserver.backup_world import World, begun
+from tests.apiserver.cluster_world import SPEC, ClusterWorld, cluster_world
+
+__all__ = ["cluster_world"]
+
+POSTGRESQL: Object = {"instances": 2, "pooler": {"instances": 1}}
+SQLITE: Object = {"engine": "sqlite", "version": None, "instances": None}
+ENGINES = pytest.mark.parametrize("engine", [POSTGRESQL, SQLITE], ids=["postgresql", "sqlite"])
+LIMITED = {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}}
+SIDECAR = {"name": "logs", "image": "logs:1", "volumeMounts": [{"name": "tmp", "mountPath": "/config"}]}
+VOLUME = {"name": "tmp", "configMap": {"name": "files"}}
+
+
+async def need(world: ClusterWorld, kind: str, name: str) -> Object:
+    found = await world.get(kind, name)
+    assert found is not None, f"{kind} {name} does not exist"
+    return found
+
+
+async def quota(kube: Kube, namespace: str, cpu: str = "16") -> None:
+    """Create a ResourceQuota, with the status that its controller would write."""
+    hard = {"requests.cpu": "4", "limits.cpu": cpu, "requests.memory": "4Gi", "limits.memory": "8Gi"}
+    path = f"/api/v1/namespaces/{namespace}/resourcequotas"
+    made = await kube._call("POST", path, body={"metadata": {"name": "team"}, "spec": {"hard": hard}}, timeout=None)
+    made["status"] = {"hard": hard, "used": dict.fromkeys(hard, "0")}
+    await kube._call("PUT", f"{path}/team/status", body=made, timeout=None)
+
+
+async def start_pooler_pod(world: ClusterWorld) -> None:
+    """Create a Pod from the pooler's template, as its ReplicaSet would."""
+    if (deployment := await world.get("Deployment", "orders-pooler-rw")) is not None:
+        template = deployment["spec"]["template"]
+        metadata = {**template["metadata"], "name": "pooler", "namespace": world.namespace}
+        await world.kube.create({"kind": "Pod", "metadata": metadata, "spec": template["spec"]})
+
+
+async def customizable(world: ClusterWorld) -> list[Object]:
+    return [obj for kind in KINDS for obj in await world.kube.list(kind, world.namespace)]
+
+
+@ENGINES
+async def test_metadata_follows_the_spec_and_restarts_nothing(cluster_world: ClusterWorld, engine: Object) -> None:
+    w = cluster_world
+    await w.create(**engine, metadata=[{"labels": {"team": "a", "old": "1"}, "annotations": {"x.io/cost": "7"}}])
+    await w.reconcile()
+    await start_pooler_pod(w)
+    for obj in await customizable(w):  # from their creation on, for admission policies that require labels
+        assert obj["metadata"]["labels"]["team"] == "a", obj["metadata"]["name"]
+        assert obj["metadata"]["annotations"]["x.io/cost"] == "7"
+        await w.kube.patch(obj["kind"], w.namespace, obj["metadata"]["name"], {"metadata": {"labels": {"by": "hand"}}})
+    await w.reconcile()
+    before = {obj["metadata"]["uid"] for obj in await customizable(w)}
+
+    await w.change(metadata=[{"labels": {"team": "b"}}, {"kinds": ["Pod"], "labels": {"team": "c"}}])
+    await w.reconcile()
+    for obj in await customizable(w):
+        assert obj["metadata"]["labels"]["team"] == ("c" if obj["kind"] == "Pod" else "b")
+        assert "old" not in obj["metadata"]["labels"]
+
+    await w.change(metadata=None)
+    await w.reconcile(2)
+    for obj in await customizable(w):
+        assert obj["metadata"]["labels"].keys() & {"team", "by"} == {"by"}, obj["metadata"]["name"]
+        assert not obj["metadata"].get("annotations", {}).keys() & {"x.io/cost", "matriarch.dev/custom-metadata"}
+    assert {obj["metadata"]["uid"] for obj in await customizable(w)} == before
+    assert all(d["metadata"]["generation"] == 1 for d in await w.kube.list("Deployment", w.namespace))
+    changes = w.kube.changes
+    await w.reconcile()
+    assert w.kube.changes == changes
+
+
+async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -> None:
+    w, public = cluster_world, {"name": "rw", "type": "LoadBalancer"}
+    settings = {"loadBalancerSourceRanges": ["203.0.113.0/24"]}
+    metadata = [{"service": "rw", "annotations": {"x.io/host": "db"}}]
+    await w.create(
+        **POSTGRESQL, metadata=metadata, services=[public | settings, {"name": "pooler-rw", "type": "NodePort"}]
+    )
+    await w.reconcile()
+    services = {s["metadata"]["name"]: s for s in await w.kube.list("Service", w.namespace)}
+    exposed = {name: s["spec"]["type"] for name, s in services.items() if s["spec"]["type"] != "ClusterIP"}
+    assert exposed == {"orders-rw": "LoadBalancer", "orders-pooler-rw": "NodePort"}
+    assert services["orders-rw"]["spec"]["loadBalancerSourceRanges"] == ["203.0.113.0/24"]
+    assert [name for name, s in services.items() if "x.io/host" in s["metadata"].get("annotations", {})] == [
+        "orders-rw"
+    ]
+
+    await w.change(services=[public])
+    await w.reconcile()
+    service = await need(w, "Service", "orders-rw")
+    assert "loadBalancerSourceRanges" not in service["spec"]
+    assert service["spec"]["ports"] == services["orders-rw"]["spec"]["ports"]
+    await w.change(services=None)
+    await w.reconcile()
+    assert {s["spec"]["type"] for s in await w.kube.list("Service", w.namespace)} == {"ClusterIP"}
+
+
+async def test_a_host_path_is_refused(cluster_world: ClusterWorld) -> None:
+    with pytest.raises(Invalid, match=r"spec\.volumes"):
+        await cluster_world.create(volumes=[{"name": "root", "hostPath": {"path": "/"}}])
+
+
+async def test_a_sidecar_cannot_ask_for_privileges(cluster_world: ClusterWorld) -> None:
+    w = cluster_world
+    sidecar = {"name": "a", "image": "x", "securityContext": {"privileged": True}}
+    sidecar["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    metadata = {"name": w.name, "namespace": w.namespace}
+    manifest = {"kind": "DatabaseCluster", "metadata": metadata, "spec": SPEC | {"sidecars": [sidecar]}}
+    with pytest.raises(Invalid, match="securityContext"):
+        await w.kube.create(manifest, strict=True)
+    await w.create(sidecars=[sidecar])  # a client without strict validation loses the unknown fields
+    await w.reconcile()
+    made = (await need(w, "Pod", "orders-1"))["spec"]["containers"][1]
+    assert made["securityContext"] == {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+    assert "hostPort" not in made["ports"][0]
+
+
+@ENGINES
+async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
+    cluster_world: ClusterWorld, engine: Object
+) -> None:
+    w = cluster_world
+    await quota(w.kube, w.namespace)
+    variable = {"name": "HTTPS_PROXY", "valueFrom": {"configMapKeyRef": {"name": "proxy", "key": "url"}}}
+    shipping = {"stores": [{"name": "disk", "local": {"size": "1Gi"}}]}
+    shipping["shipping"] = {"unencrypted": "i-accept-plaintext-backups"} if engine is SQLITE else None
+    await w.create(**engine, resources=LIMITED, env=[variable], sidecars=[SIDECAR], volumes=[VOLUME], backup=shipping)
+    await w.reconcile()
+    await start_pooler_pod(w)
+
+    *ours, sidecar = (await need(w, "Pod", "orders-1"))["spec"]["containers"]
+    assert [c["name"] for c in ours] == (["sqlite", "litestream"] if engine is SQLITE else ["postgres"])
+    assert all(variable in container["env"] for container in ours)
+    assert {"name": "extra-tmp", "mountPath": "/mnt/tmp"} in ours[0]["volumeMounts"]
+    assert [m["name"] for m in sidecar["volumeMounts"]] == ["extra-tmp", "no-token"]
+    for pod in await w.kube.list("Pod", w.namespace):
+        assert pod["metadata"]["labels"]["istio.io/dataplane-mode"] == "none"
+        assert pod["metadata"]["labels"]["sidecar.istio.io/inject"] == "false"
+        assert pod["metadata"]["annotations"]["linkerd.io/inject"] == "disabled"
+
+
+async def ready_reason(world: World, kind: str, name: str) -> tuple[str, str]:
+    found = await world.look(kind, name)
+    ready = next(c for c in found["status"]["conditions"] if c["type"] == "Ready")
+    return ready["reason"], ready["message"]
+
+
+async def test_a_refused_pod_is_reported_at_once_and_job_resources_fix_it(world: World) -> None:
+    await quota(world.kube, world.namespace)
+    await world.cluster()
+    await world.credentials()
+    await world.make("Backup", "first", {"cluster": "orders"})
+    reason, message = await ready_reason(world, "Backup", "first")
+    assert (reason, await world.jobs("backup")) == ("JobRefused", [])
+    assert "limits.cpu" in message
+
+    change = {"spec": {"jobResources": {"limits": {"cpu": "500m"}}}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", change)
+    assert (await ready_reason(world, "Backup", "first"))[0] == "Running"
+
+
+async def test_a_job_waits_for_an_exhausted_quota_and_names_it(world: World) -> None:
+    await quota(world.kube, world.namespace, cpu="500m")
+    await world.cluster(resources=LIMITED)
+    await world.credentials()
+    await begun(world)
+    reason, message = await ready_reason(world, "Backup", "by-hand")
+    assert reason == "PodWaiting"
+    assert "exceeded quota" in message
+
+
+@ENGINES
+@pytest.mark.parametrize("corrected", ["local", None])
+async def test_a_mistyped_storage_class_is_named_and_corrected(
+    cluster_world: ClusterWorld, engine: Object, corrected: str | None
+) -> None:
+    w = cluster_world
+    await w.create(**engine, storage={"size": "1Gi", "storageClassName": "locl"})
+    await w.reconcile()
+    unbound = {"type": "PodScheduled", "status": "False", "message": "pod has unbound immediate PersistentVolumeClaims"}
+    await w.kube.patch("Pod", w.namespace, "orders-1", {"status": {"conditions": [unbound]}}, subresource="status")
+    await w.reconcile()
+    ready = await w.condition("Ready") or {}
+    assert ready["reason"] == "StorageClassUnavailable"
+    assert "locl" in ready["message"]
+
+    await w.change(storage={"storageClassName": corrected})
+    await w.reconcile()
+    await w.release_claims()
+    await w.reconcile(2)
+    claims = await w.kube.list("PersistentVolumeClaim", w.namespace)
+    assert [c["metadata"]["annotations"][names.STORAGE_CLASS] for c in claims] == [corrected or ""] * len(claims)
+    assert not any("deletionTimestamp" in c["metadata"] or c["spec"].get("storageClassName") == "locl" for c in claims)
+    assert len(await w.kube.list("Pod", w.namespace)) == len(claims) == (engine["instances"] or 1)
+
+    await w.bind("orders-1")
+    await w.reconcile()
+    with pytest.raises(Invalid, match=r"spec\.storage"):
+        await w.change(storage={"storageClassName": "other"})
+
+
+async def test_instances_stay_on_the_architecture_of_their_data(cluster_world: ClusterWorld) -> None:
+    w = cluster_world
+    await w.create(instances=2)
+    await w.reconcile()
+    (term,) = (await need(w, "Pod", "orders-2"))["spec"]["affinity"]["podAffinity"].popitem()[1]
+    assert term["topologyKey"] == "kubernetes.io/arch"
+
+    recorded = {"metadata": {"annotations": {names.ARCHITECTURE: "arm64"}}}
+    await w.kube.patch("PersistentVolumeClaim", w.namespace, "orders-1", recorded)
+    await w.kube.delete("Pod", w.namespace, "orders-2")
+    await w.reconcile()
+    assert (await w.status())["architecture"] == "arm64"
+    assert (await need(w, "Pod", "orders-2"))["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
+
+    await w.change(scheduling={"nodeSelector": {"kubernetes.io/arch": "amd64"}})
+    await w.reconcile()
+    assert (await w.condition("Stalled") or {})["reason"] == "InvalidSpec"
+
+
+@ENGINES
+async def test_hibernation_keeps_the_volumes_and_raises_no_alert(cluster_world: ClusterWorld, engine: Object) -> None:
+    w = cluster_world
+    await w.create(**engine)
+    await w.reconcile(2)
+    await w.bind_all()
+    kept = {key: obj["metadata"]["uid"] for key, obj in (await w.objects()).items() if key[0] != "Pod"}
+    await w.change(hibernate=True)
+    await w.reconcile(3)
+    assert {key: obj["metadata"]["uid"] for key, obj in (await w.objects()).items()} == kept
+    assert all(d["spec"]["replicas"] == 0 for d in await w.kube.list("Deployment", w.namespace))
+    status = await w.status()
+    assert status["phase"] == "Hibernated"
+    assert {c["type"]: c["status"] for c in status["conditions"]} == {
+        "Ready": "True",
+        "Available": "False",
+        "Hibernated": "True",
+    }
+    assert {status for _, status, _ in cluster_gauges(await w.resource()).conditions} == {"True"}
+    changes = w.kube.changes
+    await w.reconcile()
+    assert w.kube.changes == changes
+
+    await w.change(hibernate=False)
+    await w.reconcile(2)
+    assert len(await w.kube.list("Pod", w.namespace)) == (engine["instances"] or 1)
+    assert all(d["spec"]["replicas"] == 1 for d in await w.kube.list("Deployment", w.namespace))
+    assert await w.condition("Hibernated") is None
+
+
+async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(world: World) -> None:
+    await sqlite_world.create(world)
+    for hibernate in (True, False):
+        await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": hibernate}})
+        await sqlite_world.reconcile(world)
+    assert "--create" not in (await sqlite_world.get(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
+
+
+async def test_schedules_pause_during_hibernation(world: World) -> None:
+    await world.cluster(hibernate=True, objectives={"rpo": "1h"})
+    await world.credentials()
+    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
+    world.env.ahead[0] = 3 * 86400
+    assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
+    await world.look_backups("orders")
+    gauges = METRICS.clusters[world.namespace, "orders"]
+    assert not gauges.get("matriarch_backup_unhealthy")
+    assert not gauges.get("matriarch_objectives_missed")
+
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"hibernate": False}})
+    assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Active"
+    assert await world.kube.list("Backup", world.namespace) == []  # no run counts as missed
+    world.env.ahead[0] += 3600
+    await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"startingDeadlineSeconds": 3600}})
+    await world.look("BackupSchedule", "hourly")
+    assert len(await world.kube.list("Backup", world.namespace)) == 1
+
+
+async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world: World) -> None:
+    await recovery_world.source(world, hibernate=True, services=[{"name": "rw", "type": "NodePort"}])
+    status = {"status": {"architecture": "arm64"}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", status, subresource="status")
+    await recovery_world.physical(world, "good", 2)
+    restore = await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
+    await world.look("Restore", "back")
+    await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
+    await world.look("Restore", "back")
+    await recovery_world.hold(world, "again", restore["metadata"]["uid"])
+    await world.look("Restore", "back")
+    (job,) = await world.jobs("restore")
+    assert job["spec"]["template"]["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
+    assert not (await sqlite_world.get(world, "DatabaseCluster", "again"))["spec"].keys() & {"hibernate", "services"}
+
+
+async def test_restored_instances_start_on_the_architecture_that_recovered_the_data(world: World) -> None:
+    await recovery_world.source(world)
+    await recovery_world.physical(world, "good", 2)
+    await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
+    await world.look("Restore", "back")
+    await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
+    await world.look("Restore", "back")
+    await sqlite_world.reconcile(world, "again")
+    await world.look("Restore", "back")
+    result = recovery_world.recovered(recovery_world.file_of(2))
+    (job,) = await world.jobs("restore")
+    await world.finish(job, replace(result, recover=replace(result.recover, architecture="arm64")))
+    for pod in await world.kube.list("Pod", world.namespace, {"batch.kubernetes.io/job-name": job["metadata"]["name"]}):
+        labels = {"metadata": {"labels": job["spec"]["template"]["metadata"]["labels"]}}  # as the Job controller does
+        await world.kube.patch("Pod", world.namespace, pod["metadata"]["name"], labels)
+    await world.look("Restore", "back")
+    await sqlite_world.reconcile(world, "again")
+    pod = await sqlite_world.get(world, "Pod", "again-2")
+    assert pod["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
