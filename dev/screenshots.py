@@ -148,7 +148,7 @@ async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> 
     async with chromium() as browser, asyncio.TaskGroup() as tasks:
         clients = [tasks.create_task(run_client(uri)) for _ in range(6)]
         # The certificate is the one that the API generated for itself, for its Service's name.
-        page = await browser.new_page(viewport={"width": 1440, "height": 1000}, ignore_https_errors=True)
+        page = await browser.new_page(viewport={"width": 1440, "height": 1100}, ignore_https_errors=True)
         await page.goto(f"https://{address}/#/clusters/{NAMESPACE}/orders/overview?range=15m")
         await page.get_by_label("Token").fill(create_token(orders.kubectl))
         await page.get_by_role("button", name="Sign in").click()

@@ -10,9 +10,9 @@ from playwright.async_api import Browser, expect
 from dev.browser import chromium
 from dev.host import DevError
 from tests.apiserver.conftest import api_server, definitions, kubectl, world
-from tests.postgres.conftest import box, pg_rootfs, pg_template
+from tests.postgres.conftest import pg_rootfs
 
-__all__ = ["api_server", "box", "definitions", "kubectl", "pg_rootfs", "pg_template", "world"]
+__all__ = ["api_server", "definitions", "kubectl", "pg_rootfs", "world"]
 
 expect.set_options(timeout=30_000)
 

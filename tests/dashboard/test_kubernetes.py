@@ -107,7 +107,8 @@ async def only(world: World, kind: str) -> Object:
 
 async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, tab: Tab) -> None:
     await source(world)
-    await sqlite_world.create(world)
+    await world.make("DatabaseCluster", "notes", sqlite_world.SPEC)
+    await world.serve("notes", ready=1)
     await report_primary(world, "orders-1", lost="orders-3")
     await add_event(world, "failover", MARKUP, ago())
     await world.make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *"})

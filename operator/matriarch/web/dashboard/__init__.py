@@ -22,7 +22,7 @@ HEADERS = {
     "Cache-Control": "no-cache",  # revalidate, so that an upgrade never mixes modules of two versions
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
-    "Referrer-Policy": "no-referrer",
+    "Referrer-Policy": "same-origin",
     "X-Content-Type-Options": "nosniff",
 }
 

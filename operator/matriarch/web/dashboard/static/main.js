@@ -29,6 +29,7 @@ function draw() {
   showDialog();
   if (navigated) {
     window.scrollTo(0, 0);
+    document.querySelector(".expanded")?.scrollIntoView({ block: "nearest" });
     (document.getElementById("token") ?? document.querySelector("h1")).focus({ preventScroll: true });
   }
 }

@@ -39,7 +39,9 @@ export function pageTitle({ page, cluster }) {
 
 export function shell(route, session) {
   if (session.mode === "local" && !route.cluster) openOnlyCluster();
-  const { heading, subtitle, actions, body } = route.cluster ? clusterContent(route, session) : fleetContent(route, session);
+  const { heading, subtitle, actions, body } = route.cluster
+    ? clusterContent(route, session)
+    : fleetContent(route, session);
   const openDialog = dialog();
   const stale = staleResources(); // after everything that polls
   const liveness = h("span.liveness", { class: stale.length ? "warning" : "good" }, stale.length ? "Stale" : "Live");
@@ -50,7 +52,11 @@ export function shell(route, session) {
     sidebar(route, session),
     h(
       "main.stack",
-      h("header.page-header.row.spread", h("div", h("div.row", heading), h("p.muted", subtitle)), h("div.row", liveness, actions)),
+      h(
+        "header.page-header.row.spread",
+        h("div", h("div.row", heading), h("p.muted", subtitle)),
+        h("div.row", liveness, actions),
+      ),
       h("div.stale", { role: "status" }, stale.length > 0 && staleNotice(stale)),
       h("div.stack", { key: JSON.stringify([route.page, route.cluster]) }, body),
     ),
@@ -76,10 +82,16 @@ function clusterContent({ cluster, page, params }, session) {
   const summary = resource.data?.summary;
   const context = { cluster, params, session, overview: resource.data };
   const drawPage = CLUSTER_PAGES.get(page) ?? (() => h("div.card", emptyState("info", "There is no such page")));
-  const actions = [backUp, resource.data?.replication.nodes.length > 1 && switchOver, restoreToCopy];
+  const canSwitchOver = session.mode !== "local" && resource.data?.replication.nodes.length > 1;
+  const actions = [backUp, canSwitchOver && switchOver, restoreToCopy];
   return {
-    heading: [h("h1", { tabindex: -1 }, cluster.name, h("span.visually-hidden", `: ${page}`)), summary && healthBadge(summary)],
-    subtitle: [summary && engineName(summary), session.mode !== "local" && `Namespace ${cluster.namespace}`].filter(Boolean).join(" · "),
+    heading: [
+      h("h1", { tabindex: -1 }, cluster.name, h("span.visually-hidden", `: ${page}`)),
+      summary && healthBadge(summary),
+    ],
+    subtitle: [summary && engineName(summary), session.mode !== "local" && `Namespace ${cluster.namespace}`]
+      .filter(Boolean)
+      .join(" · "),
     actions: summary && actions.map((action) => action && actionButton(action, context)),
     body: withData(resource, "this cluster", () => drawPage(context)),
   };
@@ -93,7 +105,13 @@ function staleNotice(stale) {
 
 function sidebar({ cluster, page }, session) {
   const link = (name, href, extra) =>
-    h("a.nav-item", { key: name, href, "aria-current": name === page && "page" }, icon(name), format.words(name), extra);
+    h(
+      "a.nav-item",
+      { key: name, href, "aria-current": name === page && "page" },
+      icon(name),
+      format.words(name),
+      extra,
+    );
   const currentTheme = theme.get() ?? "system";
   return h(
     "header.sidebar",
@@ -104,20 +122,32 @@ function sidebar({ cluster, page }, session) {
         "nav",
         { "aria-label": "Pages" },
         session.mode !== "local" && [link("fleet", fleetLink()), cluster && h("p.nav-label", cluster.name)],
-        cluster && [...CLUSTER_PAGES.keys()].map((name) => link(name, clusterLink(cluster, name), name === "findings" && findingCount(cluster))),
+        cluster &&
+          [...CLUSTER_PAGES.keys()].map((name) =>
+            link(name, clusterLink(cluster, name), name === "findings" && findingCount(cluster)),
+          ),
       ),
       h(
         "div.sidebar-footer",
-        h("button.nav-item", { onclick: () => theme.set(NEXT_THEME[currentTheme]) }, icon("theme"), `Theme: ${currentTheme}`),
+        h(
+          "button.nav-item",
+          { onclick: () => theme.set(NEXT_THEME[currentTheme]) },
+          icon("theme"),
+          `Theme: ${currentTheme}`,
+        ),
         token.get() && h("button.nav-item", { onclick: signOut }, icon("signOut"), "Sign out"),
-        h("p.muted", session.user && [session.user.replace(/^system:serviceaccount:(.+):/, "$1/"), h("br")], `Version ${session.version}`),
+        h(
+          "p.muted",
+          session.user && [session.user.replace(/^system:serviceaccount:(.+):/, "$1/"), h("br")],
+          `Version ${session.version}`,
+        ),
       ),
     ),
   );
 }
 
 function findingCount(cluster) {
-  const { data, error } = api.insights(cluster);
+  const { data, error } = api.insights(cluster, 60_000); // a report is work for the database
   const urgent = (error ? [] : (data?.findings ?? [])).filter(({ severity }) => severity !== "info");
   return urgent.length > 0 && h("span.nav-count", { class: urgent[0].severity }, urgent.length);
 }

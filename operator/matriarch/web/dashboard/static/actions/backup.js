@@ -8,7 +8,10 @@ export const backUp = {
   label: "Back up",
   icon: "backups",
   permission: "backup",
-  requirement: ({ cluster }) => `It needs the permission to create backups in namespace ${cluster.namespace}.`,
+  requirement: ({ cluster, session }) =>
+    session.mode === "local"
+      ? "Start matriarch serve with --key-file, or with --unencrypted."
+      : `It needs the permission to create backups in namespace ${cluster.namespace}.`,
 
   form: ({ overview, session }) => ({
     confirm: "Start backup",

@@ -19,8 +19,19 @@ export function actionButton(action, context, rowLabel) {
     current = { action, context, values: {} };
     redraw();
   };
-  const attributes = { key: action.label, class: rowLabel && "small", "aria-label": rowLabel, "aria-haspopup": "dialog", onclick };
-  return h("button.button", attributes, icon(isDenied(action, context) ? "lock" : action.icon), rowLabel ? "Restore" : action.label);
+  const attributes = {
+    key: action.label,
+    class: rowLabel && "small",
+    "aria-label": rowLabel,
+    "aria-haspopup": "dialog",
+    onclick,
+  };
+  return h(
+    "button.button",
+    attributes,
+    icon(isDenied(action, context) ? "lock" : action.icon),
+    rowLabel ? "Restore" : action.label,
+  );
 }
 
 export function dialog() {
@@ -58,8 +69,13 @@ function isDenied(action, { cluster }) {
 
 function confirmation() {
   const { action, values, submitting, error } = current;
-  const context = { ...current.context, values, overview: api.overview(current.context.cluster).data ?? current.context.overview };
-  if (isDenied(action, context)) return [notice("warning", "This action is not permitted.", action.requirement(context)), footer("Close")];
+  const context = {
+    ...current.context,
+    values,
+    overview: api.overview(current.context.cluster).data ?? current.context.overview,
+  };
+  if (isDenied(action, context))
+    return [notice("warning", "This action is not permitted.", action.requirement(context)), footer("Close")];
   const { obstacle, fields, confirm } = action.form(context);
   if (obstacle) return [h("p", obstacle), footer("Close")];
   return [
@@ -70,7 +86,12 @@ function confirmation() {
 }
 
 function footer(closeLabel, confirmButton) {
-  return h("footer.row", { key: "footer" }, h("button.button", { type: "button", onclick: closeDialog }, closeLabel), confirmButton);
+  return h(
+    "footer.row",
+    { key: "footer" },
+    h("button.button", { type: "button", onclick: closeDialog }, closeLabel),
+    confirmButton,
+  );
 }
 
 function progress() {
@@ -86,9 +107,17 @@ function progress() {
     Failed: () => notice("critical", "Failed.", message),
   };
   return [
-    h("div", { key: "status", role: "status" }, outcome[state]?.() ?? notice("info", `${format.words(state)}.`, message)),
+    h(
+      "div",
+      { key: "status", role: "status" },
+      outcome[state]?.() ?? notice("info", `${format.words(state)}.`, message),
+    ),
     percent != null && h("div", meter(percent / 100), h("p.muted", `${format.words(step ?? "progress")}: ${percent}%`)),
-    steps.length > 0 && h("ol.steps", steps.map((one) => h("li", { key: one.name }, format.words(one.name), stateBadge(one.state)))),
+    steps.length > 0 &&
+      h(
+        "ol.steps",
+        steps.map((one) => h("li", { key: one.name }, format.words(one.name), stateBadge(one.state))),
+      ),
     latest.error && notice("warning", "Could not read the progress.", latest.error.message),
     !isFinished(operation) && h("p.muted", "You can close this dialog. The work continues."),
     footer("Close"),

@@ -18,20 +18,30 @@ export const restoreToCopy = {
       ? "Start matriarch serve with --allow-restore."
       : `It needs the permission to create restores in namespace ${cluster.namespace}.`,
 
-  form({ cluster, backup, values }) {
+  form({ cluster, backup, values, session }) {
     const [list, recovery] = [api.backups(cluster), api.recovery(cluster)];
     if (!list.data) return { obstacle: list.error?.message ?? "Loading the backups…" };
     const backups = list.data.backups.filter(isRestorable);
     if (!backups.length) return { obstacle: "There is no complete backup to restore." };
     const windows = recovery.data?.windows ?? [];
     const option = ({ name, method, completed }) =>
-      h("option", { key: name, value: name, selected: name === backup?.name }, `${format.dateTime(completed)} · ${method} · ${name}`);
-    const sources = [backups.map(option), windows.length > 0 && h("option", { value: POINT_IN_TIME }, "A point in time…")];
+      h(
+        "option",
+        { key: name, value: name, selected: name === backup?.name },
+        `${format.dateTime(completed)} · ${method}`,
+      );
+    const sources = [
+      backups.map(option),
+      windows.length > 0 && h("option", { value: POINT_IN_TIME }, "A point in time…"),
+    ];
     const target = { name: "target", value: `${cluster.name}-copy`, required: true, autocapitalize: "off" };
     return {
       confirm: "Start restore",
       fields: [
-        h("p", `This creates a new cluster with its own storage. ${cluster.name} is not changed.`),
+        h(
+          "p",
+          `This creates a new ${session.mode === "local" ? "database" : "cluster"}. ${cluster.name} is not changed.`,
+        ),
         h("label.field", "Restore from", h("select", { name: "source" }, sources)),
         values.source === POINT_IN_TIME && windows.length > 0 && timeField(windows),
         h("label.field", "Name of the copy", h("input", target)),
@@ -41,24 +51,38 @@ export const restoreToCopy = {
 
   // `target` is always sent, even if it is empty, because a request without it would restore in place.
   async start({ cluster }, { source, time, target = "" }) {
-    const from = source === POINT_IN_TIME ? { backupId: "latest", recoveryTarget: { time: `${withSeconds(time)}Z` } } : { backupId: source };
+    const from =
+      source === POINT_IN_TIME
+        ? { backupId: "latest", recoveryTarget: { time: `${withSeconds(time)}Z` } }
+        : { backupId: source };
     try {
       return await api.startBackupOrRestore(cluster, { action: "restore", target: target.trim(), ...from });
     } catch (error) {
       // The API's own advice is to restore in place instead.
-      throw error.reason === "TargetExists" ? new Error(`${target.trim()} already exists. Choose another name.`) : error;
+      throw error.reason === "TargetExists"
+        ? new Error(`${target.trim()} already exists. Choose another name.`)
+        : error;
     }
   },
 
-  success: ({ cluster: name, namespace }, { session }) =>
-    session.mode === "local" ? `The copy ${name} is ready.` : ["The copy ", h("a", { href: clusterLink({ namespace, name }) }, name), " is ready."],
+  success: ({ cluster: name, namespace, message }, { session }) =>
+    session.mode === "local"
+      ? message
+      : ["The copy ", h("a", { href: clusterLink({ namespace, name }) }, name), " is ready."],
 };
 
 // The time is in UTC, because a local time is ambiguous when the clocks go back.
 function timeField(windows) {
   const utc = (time) => new Date(time).toISOString().slice(0, 19);
   const ranges = windows.map(({ start, end }) => `${utc(start)} to ${utc(end)}`.replaceAll("T", " "));
-  const attributes = { name: "time", type: "datetime-local", step: 1, required: true, min: utc(windows[0].start), max: utc(windows.at(-1).end) };
+  const attributes = {
+    name: "time",
+    type: "datetime-local",
+    step: 1,
+    required: true,
+    min: utc(windows[0].start),
+    max: utc(windows.at(-1).end),
+  };
   return h("label.field", "Time (UTC)", h("input", attributes), h("span.muted", `Available: ${ranges.join("; ")}`));
 }
 

@@ -15,11 +15,15 @@ export const switchOver = {
     if (!candidates.length) return { obstacle: "No replica is ready to become the primary." };
     // The user's choice stays selected if it stops being a candidate. The server then rejects it, with the reason.
     const listed = replication.nodes.filter(({ name, promotable }) => promotable || name === values.nodeId);
-    const option = ({ name, lagBytes }) => h("option", { key: name, value: name }, `${name}: lag ${format.bytes(lagBytes)}`);
+    const option = ({ name, lagBytes }) =>
+      h("option", { key: name, value: name }, `${name}: lag ${format.bytes(lagBytes)}`);
     return {
       confirm: "Switch over",
       fields: [
-        h("p", `${replication.primary ?? "The primary"} becomes a replica. Writes pause briefly, and clients that are connected to it must reconnect. No committed transaction is lost.`),
+        h(
+          "p",
+          `${replication.primary ?? "The primary"} becomes a replica. Writes pause briefly, and clients that are connected to it must reconnect. No committed transaction is lost.`,
+        ),
         h("label.field", "New primary", h("select", { name: "nodeId" }, listed.map(option))),
       ],
     };

@@ -45,7 +45,10 @@ export function stats(entries) {
 /** A list of [label, value] pairs. Pairs without a value are left out. */
 export function facts(pairs) {
   const present = pairs.filter(([, value]) => value != null && value !== false);
-  return h("dl.facts", present.map(([label, value]) => h("div", { key: label }, h("dt", label), h("dd", value))));
+  return h(
+    "dl.facts",
+    present.map(([label, value]) => h("div", { key: label }, h("dt", label), h("dd", value))),
+  );
 }
 
 export function notice(tone, title, ...content) {
@@ -54,7 +57,11 @@ export function notice(tone, title, ...content) {
 
 export function time(value) {
   if (!value) return format.UNKNOWN;
-  return h("time", { datetime: new Date(value).toISOString(), title: format.dateTime(value) }, format.relativeTime(value));
+  return h(
+    "time",
+    { datetime: new Date(value).toISOString(), title: format.dateTime(value) },
+    format.relativeTime(value),
+  );
 }
 
 export function meter(ratio, tone) {
@@ -76,11 +83,20 @@ export function table({ label, columns, rows, key, detail }) {
     return h(
       "tbody",
       { key: key(row), class: extra && "expanded" },
-      h("tr", shown.map((column) => h("td", { class: column.class }, column.cell(row)))),
+      h(
+        "tr",
+        shown.map((column) => h("td", { class: column.class }, column.cell(row))),
+      ),
       extra && h("tr", h("td.detail", { colspan: shown.length }, extra)),
     );
   });
-  const head = h("thead", h("tr", shown.map((column) => h("th", { scope: "col", class: column.class }, column.title))));
+  const head = h(
+    "thead",
+    h(
+      "tr",
+      shown.map((column) => h("th", { scope: "col", class: column.class }, column.title)),
+    ),
+  );
   return h("div.table-scroll", { role: "group", "aria-label": label, tabindex: 0 }, h("table", head, body));
 }
 
@@ -94,5 +110,8 @@ export function filterField(label, text) {
 }
 
 export function matchesFilter(text, ...values) {
-  return values.join(" ").toLowerCase().includes((text ?? "").trim().toLowerCase());
+  return values
+    .join(" ")
+    .toLowerCase()
+    .includes((text ?? "").trim().toLowerCase());
 }

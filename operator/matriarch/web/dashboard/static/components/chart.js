@@ -21,22 +21,34 @@ export function lineChart({ title, note, series, span, formatValue, minTop = 1 }
   const times = [...new Set(series.flatMap(({ points }) => points.map(([time]) => time)))].sort((a, b) => a - b);
   const shownTime = selectedTime == null ? times.at(-1) : nearest(times, selectedTime);
   const shown = series.map((one) => ({ ...one, value: valueAt(one.points, shownTime, span.step) }));
+  const layered = shown.toReversed().sort((a, b) => mean(a.points) - mean(b.points)); // the highest is drawn on top
   const selecting = selectedTime != null;
 
   const plot = h(
     "svg.chart-plot",
-    { "aria-hidden": "true", onpointermove: (event) => selectByPointer(event, span), onpointerleave: () => select(null) },
+    {
+      "aria-hidden": "true",
+      onpointermove: (event) => selectByPointer(event, span),
+      onpointerleave: () => select(null),
+    },
     h("rect.chart-surface", { width: "100%", height: "100%" }),
     [0, 0.5, 1].map((part) => [
       h("line.chart-grid", { x2: "100%", y1: `${y(part * top)}%`, y2: `${y(part * top)}%` }),
       h("text", { x: -8, y: `${y(part * top)}%`, dy: 4, "text-anchor": "end" }, part ? formatValue(part * top) : "0"),
     ]),
-    timeTicks(span).map(([time, label]) => h("text", { x: `${x(time)}%`, y: "100%", dy: 18, "text-anchor": "middle" }, label)),
-    h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, series.map((one) => line(one, span.step, x, y))),
+    timeTicks(span).map(([time, label]) =>
+      h("text", { x: `${x(time)}%`, y: "100%", dy: 18, "text-anchor": "middle" }, label),
+    ),
+    h(
+      "svg",
+      { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
+      layered.map((one) => line(one, span.step, x, y, one === layered.at(-1))),
+    ),
     selecting && h("line.chart-cursor", { x1: `${x(shownTime)}%`, x2: `${x(shownTime)}%`, y2: "100%" }),
-    shown.map(
+    layered.map(
       ({ color, value }) =>
-        value != null && h("circle.chart-dot", { class: colorClass(color), cx: `${x(shownTime)}%`, cy: `${y(value)}%`, r: 3 }),
+        value != null &&
+        h("circle.chart-dot", { class: colorClass(color), cx: `${x(shownTime)}%`, cy: `${y(value)}%`, r: 3 }),
     ),
   );
   const slider = {
@@ -45,7 +57,10 @@ export function lineChart({ title, note, series, span, formatValue, minTop = 1 }
     "aria-label": `${title}, time`,
     "aria-valuemax": times.length - 1,
     "aria-valuenow": times.indexOf(shownTime),
-    "aria-valuetext": [format.dateTime(shownTime * 1000), ...shown.map((s) => `${s.name} ${formatValue(s.value)}`)].join(", "),
+    "aria-valuetext": [
+      format.dateTime(shownTime * 1000),
+      ...shown.map((s) => `${s.name} ${formatValue(s.value)}`),
+    ].join(", "),
     onkeydown: (event) => selectByKey(event, times, times.indexOf(shownTime)),
     onblur: () => select(null),
   };
@@ -56,7 +71,9 @@ export function lineChart({ title, note, series, span, formatValue, minTop = 1 }
     h("div.chart-frame", slider, plot),
     h(
       "ul.legend",
-      shown.map(({ name, color, value }) => h("li", { class: colorClass(color) }, name, h("strong", formatValue(value)))),
+      shown.map(({ name, color, value }) =>
+        h("li", { class: colorClass(color) }, h("span", name), h("strong", formatValue(value))),
+      ),
     ),
   );
 }
@@ -64,7 +81,7 @@ export function lineChart({ title, note, series, span, formatValue, minTop = 1 }
 export const colorClass = (color) => `series-${color % COLORS}`;
 
 // The line is interrupted where samples are missing, so that an outage does not look like a measurement.
-function line({ points, color }, step, x, y) {
+function line({ points, color }, step, x, y, filled) {
   const segments = [];
   points.forEach(([time, value], index) => {
     if (index === 0 || time - points[index - 1][0] > 2.5 * step) segments.push([]);
@@ -74,7 +91,7 @@ function line({ points, color }, step, x, y) {
   return h(
     "g",
     { class: colorClass(color) },
-    h("path.chart-area", { d: area.join("") }),
+    filled && h("path.chart-area", { d: area.join("") }),
     h("path.chart-line", { d: segments.map((segment) => `M${segment.join("L")}h0`).join("") }),
   );
 }
@@ -94,6 +111,10 @@ function timeTicks({ start, end }) {
     ticks.push([time, (step < 86400 ? format.clock : format.day)(time * 1000)]);
   }
   return ticks;
+}
+
+function mean(points) {
+  return points.reduce((sum, [, value]) => sum + value, 0) / points.length;
 }
 
 function nearest(times, target) {

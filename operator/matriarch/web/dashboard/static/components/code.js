@@ -4,7 +4,8 @@ import { announce, h } from "../core/dom.js";
 import { redraw } from "../core/redraw.js";
 import { icon } from "./icons.js";
 
-const KEYWORDS = `select insert update delete merge into values set from where and or not null is in as on join left right
+const KEYWORDS =
+  `select insert update delete merge into values set from where and or not null is in as on join left right
   inner outer group order by having limit offset with union returning distinct case when then else end asc desc like ilike
   between exists create drop alter index table sequence concurrently if using vacuum analyze reindex begin commit rollback
   for pragma`.split(/\s+/);
@@ -25,7 +26,13 @@ export function codeBlock(name, text, content = text) {
   return h(
     "div.code",
     h("pre", h("code", content)),
-    h("button.button.small", { type: "button", onclick: (event) => copy(event, text) }, icon("copy"), label, h("span.visually-hidden", ` ${name}`)),
+    h(
+      "button.button.small",
+      { type: "button", onclick: (event) => copy(event, text) },
+      icon("copy"),
+      label,
+      h("span.visually-hidden", ` ${name}`),
+    ),
   );
 }
 

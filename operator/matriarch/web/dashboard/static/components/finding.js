@@ -3,7 +3,7 @@
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
 import { clusterLink } from "../core/router.js";
-import { badge, facts, notice } from "./basics.js";
+import { badge, facts, meter, notice } from "./basics.js";
 import { codeBlock, sqlBlock } from "./code.js";
 import { icon } from "./icons.js";
 
@@ -11,25 +11,50 @@ export function findingKey({ id, database, subject }) {
   return [id, database, subject].join("/");
 }
 
-export function findingHeadline({ id, severity, title, database }) {
-  const kind = [format.words(id), database].filter(Boolean).join(" · ");
+export function findingKind({ id }) {
+  return id === "n-plus-one" ? "N+1 queries" : format.words(id);
+}
+
+export function findingHeadline(finding) {
+  const { severity, title, database } = finding;
+  const kind = [findingKind(finding), database].filter(Boolean).join(" · ");
   return [badge(severity, format.words(severity)), h("div", h("strong", title), h("p.muted", kind)), icon("chevron")];
 }
 
 export function findingSummary(cluster, finding) {
+  const { severity, title } = finding;
   const key = findingKey(finding);
-  return h("li", { key }, h("a.summary-line", { href: clusterLink(cluster, "findings", { open: key }) }, findingHeadline(finding)));
+  const text = h(
+    "div",
+    h("strong", findingKind(finding), h("span.visually-hidden", `, ${severity}`)),
+    h("p.muted", { title }, title),
+  );
+  const link = { href: clusterLink(cluster, "findings", { open: key }) };
+  return h("li", { key }, h("a.summary-line", link, icon(severity, `severity ${severity}`), text, icon("chevron")));
 }
 
 /** `extra` is shown below the query. */
 export function findingDetails({ fix, sql, evidence, query, plan }, extra) {
-  const measurements = Object.entries(evidence ?? {}).map(([key, value]) => format.measurement(key, value));
+  const { costBefore, costAfter, ...others } = evidence;
+  const compared = costBefore > 0 && costAfter != null;
+  const measurements = Object.entries(compared ? others : evidence).map(([key, value]) =>
+    format.measurement(key, value),
+  );
   return [
     part("Fix", h("p.prose", fix), sql && sqlBlock("fix", sql)),
-    measurements.length > 0 && part("Evidence", facts(measurements)),
+    measurements.length > 0 && part("Evidence", compared && costComparison(costBefore, costAfter), facts(measurements)),
     (query || extra) && part("Query", query && sqlBlock("query", query), extra),
     plan && part("Plan", codeBlock("plan", plan)),
   ];
+}
+
+function costComparison(before, after) {
+  const row = (label, cost, tone) => [
+    h("span.muted", label),
+    meter(Math.max(0.005, cost / Math.max(before, after)), tone),
+    h("strong", format.number(cost)),
+  ];
+  return h("div.costs", row("Planner cost now", before, "neutral"), row("With the fix", after, "good"));
 }
 
 export function part(title, ...content) {

@@ -26,6 +26,10 @@ const PATHS = {
   signOut: "M6.5 2.5h-4v11h4M6.5 8H14l-2.5-2.5M14 8l-2.5 2.5",
 };
 
-export function icon(name) {
-  return h("svg.icon", { viewBox: "0 0 16 16", "aria-hidden": "true" }, h("path", { d: PATHS[name] }));
+export function icon(name, className) {
+  return h(
+    "svg.icon",
+    { class: className, viewBox: "0 0 16 16", "aria-hidden": "true" },
+    h("path", { d: PATHS[name] }),
+  );
 }

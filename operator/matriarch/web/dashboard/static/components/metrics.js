@@ -7,7 +7,13 @@ import { segmented } from "./basics.js";
 import { lineChart } from "./chart.js";
 import { emptyState, withData } from "./states.js";
 
-const RANGES = new Map([["15m", 900], ["1h", 3600], ["6h", 21_600], ["24h", 86_400], ["7d", 604_800]]);
+const RANGES = new Map([
+  ["15m", 900],
+  ["1h", 3600],
+  ["6h", 21_600],
+  ["24h", 86_400],
+  ["7d", 604_800],
+]);
 const DEFAULT_RANGE = "1h";
 const CHARTS = [
   { title: "Throughput", note: "transactions per second", field: "transactionsPerSecond", formatValue: format.compact },
@@ -26,7 +32,11 @@ export function selectedRange(params) {
 /** `names` lists the current instances. Those that exist only in the history get the colours after theirs. */
 export function metricsSection(history, params, names) {
   const seconds = selectedRange(params);
-  const options = [...RANGES].map(([label, length]) => ({ label, href: linkWith({ range: label }), current: length === seconds }));
+  const options = [...RANGES].map(([label, length]) => ({
+    label,
+    href: linkWith({ range: label }),
+    current: length === seconds,
+  }));
   return h(
     "section.stack.metrics",
     h("header.row.spread.section-header", h("h2", "Metrics"), segmented("Time range", options)),
@@ -49,5 +59,8 @@ function charts({ points, stepSeconds }, now, seconds, names) {
     return series.length ? [lineChart({ ...chart, series, span })] : [];
   });
   if (drawn.length) return h("div.charts", drawn);
-  return h("div.card", emptyState("overview", "No samples in this range", "The first ones appear about a minute after monitoring starts."));
+  return h(
+    "div.card",
+    emptyState("overview", "No samples in this range", "The first ones appear about a minute after monitoring starts."),
+  );
 }

@@ -5,13 +5,23 @@ import { refreshAll } from "../core/poll.js";
 import { icon } from "./icons.js";
 
 export function emptyState(iconName, title, ...content) {
-  return h("div.empty", { key: title }, icon(iconName), h("p.empty-title", title), content.map((part) => h("div", part)));
+  return h(
+    "div.empty",
+    { key: title },
+    icon(iconName),
+    h("p.empty-title", title),
+    content.map((part) => h("div", part)),
+  );
 }
 
 /** Draw a polled resource with `view(data)`, or else show why it has no data. `subject` names it, as in "backups". */
 export function withData(resource, subject, view) {
   if (resource.data) return view(resource.data);
-  return h("div.card", { key: `no ${subject}` }, resource.error ? errorState(resource.error, subject) : loading(subject));
+  return h(
+    "div.card",
+    { key: `no ${subject}` },
+    resource.error ? errorState(resource.error, subject) : loading(subject),
+  );
 }
 
 export function loading(subject) {

@@ -9,7 +9,12 @@ import { emptyState } from "./states.js";
 
 /** The position of an instance in `names` selects its colour, as in the charts. */
 export function topology(summary, { nodes, primary }, names) {
-  if (!nodes.length) return emptyState("database", summary.engine === "sqlite" ? "One SQLite file" : "No instances yet", summary.message);
+  if (!nodes.length)
+    return emptyState(
+      "database",
+      summary.engine === "sqlite" ? "One SQLite file" : "No instances yet",
+      summary.message,
+    );
   const root = nodes.find(({ name }) => name === primary);
   const branch = (node, parent) => {
     const children = nodes.filter((other) => parentOf(other, nodes, root) === node);
@@ -18,11 +23,21 @@ export function topology(summary, { nodes, primary }, names) {
       { key: node.name },
       parent && edge(node),
       instance(node, node === root, names.indexOf(node.name)),
-      children.length > 0 && h("ul.tree", children.map((child) => branch(child, node))),
+      children.length > 0 &&
+        h(
+          "ul.tree",
+          children.map((child) => branch(child, node)),
+        ),
     );
   };
   const roots = nodes.filter((node) => !parentOf(node, nodes, root));
-  return h("div.card-body.topology", h("ul.tree", roots.map((node) => branch(node))));
+  return h(
+    "div.card-body.topology",
+    h(
+      "ul.tree",
+      roots.map((node) => branch(node)),
+    ),
+  );
 }
 
 // During a failover, reported upstreams can be outdated or form a cycle. Such instances hang on the primary.

@@ -13,7 +13,9 @@ export const compact = known((value) =>
   value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 }),
 );
 
-export const percent = known((ratio) => (ratio > 0 && ratio < 0.001 ? "< 0.1%" : `${number(+(ratio * 100).toFixed(1))}%`));
+export const percent = known((ratio) =>
+  ratio > 0 && ratio < 0.001 ? "< 0.1%" : `${number(+(ratio * 100).toFixed(1))}%`,
+);
 
 export const bytes = known((value) => {
   const power = Math.min(5, Math.floor(Math.log2(Math.max(1, Math.abs(value))) / 10));
@@ -54,8 +56,13 @@ export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? 
 
 /** "lastBackupName" becomes "Last backup name". */
 export function words(identifier) {
-  const text = identifier.replace(/([a-z0-9])([A-Z])/g, "$1 $2").replace(/[-_]/g, " ").toLowerCase();
-  return text.replace(/^./, (first) => first.toUpperCase()).replace(/\b(wal|id|pid|lsn|sql)\b/gi, (w) => w.toUpperCase());
+  const text = identifier
+    .replace(/([a-z0-9])([A-Z])/g, "$1 $2")
+    .replace(/[-_]/g, " ")
+    .toLowerCase();
+  return text
+    .replace(/^./, (first) => first.toUpperCase())
+    .replace(/\b(wal|id|pid|lsn|sql)\b/gi, (w) => w.toUpperCase());
 }
 
 const UNITS = { Bytes: bytes, Ms: milliseconds, Seconds: seconds, Percent: (value) => percent(value / 100) };

@@ -19,8 +19,10 @@ export function poll(path, intervalMs) {
     resources.set(path, { path, intervalMs, data: null, error: null, updatedAt: null, failures: 0, notBefore: 0 });
     load(resources.get(path));
   }
+  const resource = resources.get(path);
+  resource.intervalMs = used.has(path) ? Math.min(resource.intervalMs, intervalMs) : intervalMs;
   used.add(path);
-  return Object.assign(resources.get(path), { intervalMs });
+  return resource;
 }
 
 /** Forget the resources that were not polled since the previous call. */

@@ -24,7 +24,9 @@ export function linkWith(changes) {
 }
 
 export function queryString(params) {
-  const query = String(new URLSearchParams(Object.entries(params).filter(([, value]) => value != null && value !== "")));
+  const query = String(
+    new URLSearchParams(Object.entries(params).filter(([, value]) => value != null && value !== "")),
+  );
   return query && `?${query}`;
 }
 

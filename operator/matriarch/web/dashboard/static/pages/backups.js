@@ -30,16 +30,30 @@ export function backupsPage(context) {
   const { drills = [], restores = [] } = recovery.data ?? {};
   return [
     health?.healthy === false && notice("warning", "Backups need attention.", health.message),
-    withData(recovery, "the restorable range", (data) => [keyFigures(data), restorableRange(data, list.data?.backups ?? [])]),
+    withData(recovery, "the restorable range", (data) => [
+      keyFigures(data),
+      restorableRange(data, list.data?.backups ?? []),
+    ]),
     withData(list, "backups", (data) => backupList(data, context)),
     drills.length > 0 &&
-      card("Restore drills", null, table({ label: "Drills", columns: DRILL_COLUMNS, rows: drills, key: (d) => d.schedule + d.completed })),
-    restores.length > 0 && card("Restores", null, table({ label: "Restores", columns: RESTORE_COLUMNS, rows: restores, key: (r) => r.name })),
+      card(
+        "Restore drills",
+        null,
+        table({ label: "Drills", columns: DRILL_COLUMNS, rows: drills, key: (d) => d.schedule + d.completed }),
+      ),
+    restores.length > 0 &&
+      card(
+        "Restores",
+        null,
+        table({ label: "Restores", columns: RESTORE_COLUMNS, rows: restores, key: (r) => r.name }),
+      ),
   ];
 }
 
 function keyFigures({ newestBackupAt, schedules, drills: [drill], windows }) {
-  const [next] = schedules.filter((s) => s.nextRun && !s.suspended).sort((a, b) => new Date(a.nextRun) - new Date(b.nextRun));
+  const [next] = schedules
+    .filter((s) => s.nextRun && !s.suspended)
+    .sort((a, b) => new Date(a.nextRun) - new Date(b.nextRun));
   const covered = windows.reduce((sum, { start, end }) => sum + (new Date(end) - new Date(start)) / 1000, 0);
   return stats([
     {
@@ -68,17 +82,26 @@ function keyFigures({ newestBackupAt, schedules, drills: [drill], windows }) {
 }
 
 function restorableRange({ windows }, backups) {
-  const times = backups.filter(isRestorable).map(({ completed }) => completed).filter(Boolean);
+  const times = backups
+    .filter(isRestorable)
+    .map(({ completed }) => completed)
+    .filter(Boolean);
   if (!windows.length && !times.length) return null;
   const ranges = windows.map(({ start, end }) => `${format.dateTime(start)} to ${format.dateTime(end)}`);
   return card("Restorable range", h("span.muted", ranges.join("; ")), h("div.card-body", timeline(windows, times)));
 }
 
 function backupList({ backups, total }, context) {
-  if (!backups.length) return card("Backups", null, emptyState("backups", "No backups yet", "Take the first one with Back up."));
-  const restoreButton = (b) => isRestorable(b) && actionButton(restoreToCopy, { ...context, backup: b }, `Restore ${b.name} to a copy`);
+  if (!backups.length)
+    return card("Backups", null, emptyState("backups", "No backups yet", "Take the first one with Back up."));
+  const restoreButton = (b) =>
+    isRestorable(b) && actionButton(restoreToCopy, { ...context, backup: b }, `Restore ${b.name} to a copy`);
   const columns = [
-    { title: "Backup", class: "wide", cell: (b) => [b.name, h("div.muted", b.state === "Complete" ? traits(b) : b.message)] },
+    {
+      title: "Backup",
+      class: "wide",
+      cell: (b) => [b.name, h("div.muted", b.state === "Complete" ? traits(b) : b.message)],
+    },
     { title: "State", cell: stateCell },
     { title: "Size", class: "numeric", cell: (b) => format.bytes(b.sizeBytes) },
     { title: "Stored", class: "numeric", cell: (b) => format.bytes(b.storedBytes) },
@@ -86,13 +109,20 @@ function backupList({ backups, total }, context) {
     { title: "Taken", class: "numeric", cell: (b) => time(b.completed ?? b.created) },
     { title: h("span.visually-hidden", "Actions"), cell: restoreButton },
   ];
-  const count = total > backups.length ? `newest ${backups.length} of ${format.number(total)}` : format.plural(total, "backup");
-  return card("Backups", h("span.muted", count), table({ label: "Backups", columns, rows: backups, key: (b) => b.name }));
+  const count =
+    total > backups.length ? `newest ${backups.length} of ${format.number(total)}` : format.plural(total, "backup");
+  return card(
+    "Backups",
+    h("span.muted", count),
+    table({ label: "Backups", columns, rows: backups, key: (b) => b.name }),
+  );
 }
 
 function traits({ method, store, encrypted, expires }) {
   const expiry = expires && `expires ${format.relativeTime(expires)}`;
-  return [format.words(method), store, encrypted === false ? "not encrypted" : encrypted && "encrypted", expiry].filter(Boolean).join(" · ");
+  return [format.words(method), store, encrypted === false ? "not encrypted" : encrypted && "encrypted", expiry]
+    .filter(Boolean)
+    .join(" · ");
 }
 
 function stateCell({ state, suspect, verified, progress }) {

@@ -9,13 +9,21 @@ import { linkWith } from "../core/router.js";
 
 const COLUMNS = [
   { title: "When", class: "nowrap", cell: (e) => time(e.time) },
-  { title: "Reason", cell: (e) => badge(e.type === "Warning" ? "warning" : "neutral", [e.type === "Warning" && h("span.visually-hidden", "Warning: "), e.reason]) },
+  {
+    title: "Reason",
+    cell: (e) =>
+      badge(e.type === "Warning" ? "warning" : "neutral", [
+        e.type === "Warning" && h("span.visually-hidden", "Warning: "),
+        e.reason,
+      ]),
+  },
   { title: "Message", class: "wide", cell: (e) => [e.message, h("div.muted", e.object)] },
   { title: "Count", class: "numeric", cell: (e) => format.number(e.count) },
 ];
 
 export function eventsPage({ cluster, params, session }) {
-  const retention = session.mode === "local" ? "Backups and restores appear here." : "Kubernetes keeps events for about an hour.";
+  const retention =
+    session.mode === "local" ? "Backups and restores appear here." : "Kubernetes keeps events for about an hour.";
   return withData(api.events(cluster), "events", ({ events }) =>
     events.length ? eventList(events, params) : h("div.card", emptyState("events", "No recent events", retention)),
   );

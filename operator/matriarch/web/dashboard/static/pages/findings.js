@@ -14,31 +14,53 @@ const initiallyOpen = new WeakMap();
 export function findingsPage({ cluster, params }) {
   const resource = api.insights(cluster);
   return withData(resource, "findings", (report) => {
-    if (!initiallyOpen.has(resource) && report.findings.length) initiallyOpen.set(resource, findingKey(report.findings[0]));
+    if (!initiallyOpen.has(resource) && report.findings.length)
+      initiallyOpen.set(resource, findingKey(report.findings[0]));
     const openKey = params.open ?? initiallyOpen.get(resource);
-    const items = report.findings.map((finding) => findingItem(cluster, report, finding, findingKey(finding) === openKey));
+    const items = report.findings.map((finding) =>
+      findingItem(cluster, report, finding, findingKey(finding) === openKey),
+    );
     return [
       queryTextNotice(report, cluster),
       card(
         "Findings",
         h("span.muted", counts(report.findings), "checked ", time(report.time * 1000)),
-        items.length ? h("ul.list", items) : emptyState("good", "No findings", "Nothing that was checked needs attention."),
+        items.length
+          ? h("ul.list", items)
+          : emptyState("good", "No findings", "Nothing that was checked needs attention."),
       ),
-      report.notes.length > 0 && card("Not checked", null, h("ul.list", report.notes.map((note) => h("li", h("p", note))))),
+      report.notes.length > 0 &&
+        card(
+          "Not checked",
+          null,
+          h(
+            "ul.list",
+            report.notes.map((note) => h("li", h("p", note))),
+          ),
+        ),
     ];
   });
 }
 
 function counts(findings) {
-  return [...Map.groupBy(findings, ({ severity }) => severity)].map(([severity, group]) => `${format.number(group.length)} ${severity} · `);
+  return [...Map.groupBy(findings, ({ severity }) => severity)].map(
+    ([severity, group]) => `${format.number(group.length)} ${severity} · `,
+  );
 }
 
 function findingItem(cluster, report, finding, open) {
   const hasStatistics = report.queries.some(({ id }) => id === finding.queryId);
-  const link = hasStatistics && h("p", h("a", { href: clusterLink(cluster, "queries", { open: finding.queryId }) }, "Show its statistics"));
+  const link =
+    hasStatistics &&
+    h("p", h("a", { href: clusterLink(cluster, "queries", { open: finding.queryId }) }, "Show its statistics"));
   return h(
     "li",
     { key: findingKey(finding) },
-    h("details.finding", { open }, h("summary.summary-line", findingHeadline(finding)), h("div.finding-body.stack", findingDetails(finding, link))),
+    h(
+      "details.finding",
+      { open },
+      h("summary.summary-line", findingHeadline(finding)),
+      h("div.finding-body.stack", findingDetails(finding, link)),
+    ),
   );
 }

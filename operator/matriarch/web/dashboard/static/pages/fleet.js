@@ -1,7 +1,17 @@
 // All clusters that the user may see, with the unhealthy ones first.
 
 import * as api from "../api.js";
-import { badge, card, engineName, filterField, healthBadge, matchesFilter, stats, table, time } from "../components/basics.js";
+import {
+  badge,
+  card,
+  engineName,
+  filterField,
+  healthBadge,
+  matchesFilter,
+  stats,
+  table,
+  time,
+} from "../components/basics.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
@@ -9,8 +19,16 @@ import { clusterLink, fleetLink } from "../core/router.js";
 
 const WORST_FIRST = ["unavailable", "degraded", "healthy"];
 const COLUMNS = [
-  { title: "Cluster", class: "nowrap", cell: (c) => [h("a", { href: clusterLink(c) }, c.name), h("div.muted", c.namespace)] },
-  { title: "Health", class: "wide", cell: (c) => [healthBadge(c), c.health !== "healthy" && h("div.muted", c.message)] },
+  {
+    title: "Cluster",
+    class: "nowrap",
+    cell: (c) => [h("a", { href: clusterLink(c) }, c.name), h("div.muted", c.namespace)],
+  },
+  {
+    title: "Health",
+    class: "wide",
+    cell: (c) => [healthBadge(c), c.health !== "healthy" && h("div.muted", c.message)],
+  },
   { title: "Engine", class: "nowrap", cell: engineName },
   { title: "Primary", class: "nowrap", cell: (c) => c.primary ?? format.UNKNOWN },
   { title: "Ready", class: "numeric", cell: (c) => `${c.readyInstances} / ${c.instances}` },
@@ -22,7 +40,9 @@ export function fleetPage({ params, session }) {
   const resource = api.fleet(params.namespace);
   return [
     withData(resource, "these clusters", ({ clusters }) =>
-      clusters.length ? [summary(clusters), list(clusters, params.filter)] : h("div.card", noClusters(params.namespace)),
+      clusters.length
+        ? [summary(clusters), list(clusters, params.filter)]
+        : h("div.card", noClusters(params.namespace)),
     ),
     (params.namespace || resource.error || resource.data?.allNamespaces === false) && namespaceForm(params, session),
   ];
@@ -38,7 +58,12 @@ function summary(clusters) {
     { label: "Clusters", value: clusters.length, detail: format.plural(instances, "instance") },
     count("Unavailable", "critical", "No ready primary", (c) => c.health === "unavailable"),
     count("Degraded", "warning", "Serving, with a problem", (c) => c.health === "degraded"),
-    count("Backups at risk", "warning", "Missing, failed or late", (c) => c.backupsHealthy === false || !c.lastBackupAt),
+    count(
+      "Backups at risk",
+      "warning",
+      "Missing, failed or late",
+      (c) => c.backupsHealthy === false || !c.lastBackupAt,
+    ),
   ]);
 }
 
@@ -61,7 +86,11 @@ function lastBackup({ lastBackupAt, backupsHealthy }) {
 }
 
 function noClusters(namespace) {
-  return emptyState("database", namespace ? `No clusters in ${namespace}` : "No clusters yet", "Create a DatabaseCluster, and it appears here.");
+  return emptyState(
+    "database",
+    namespace ? `No clusters in ${namespace}` : "No clusters yet",
+    "Create a DatabaseCluster, and it appears here.",
+  );
 }
 
 // A user who may not list clusters everywhere can still have access to namespaces that the API cannot discover.
@@ -70,6 +99,16 @@ function namespaceForm(params, session) {
     event.preventDefault();
     location.hash = fleetLink({ namespace: event.target.elements.namespace.value.trim() });
   };
-  const attributes = { name: "namespace", value: params.namespace, placeholder: session.namespace, autocapitalize: "off" };
-  return h("form.row", { onsubmit }, h("label.row", h("span.muted", "Namespace"), h("input", attributes)), h("button.button", "Show clusters"));
+  const attributes = {
+    name: "namespace",
+    value: params.namespace,
+    placeholder: session.namespace,
+    autocapitalize: "off",
+  };
+  return h(
+    "form.row",
+    { onsubmit },
+    h("label.row", h("span.muted", "Namespace"), h("input", attributes)),
+    h("button.button", "Show clusters"),
+  );
 }

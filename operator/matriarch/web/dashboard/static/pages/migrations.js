@@ -20,7 +20,7 @@ const LISTS = [
 export function migrationsPage({ cluster, session }) {
   const hint =
     session.mode === "local"
-      ? "Start matriarch serve with a migrations folder to compare it with the database."
+      ? "Start matriarch serve with --migrations to compare a directory with the database."
       : "Create a Migration resource to deploy schema changes with a backup first.";
   return withData(api.migrations(cluster), "migrations", ({ migrations }) =>
     migrations.length ? migrations.map(migrationCard) : h("div.card", emptyState("migrations", "No migrations", hint)),
@@ -44,7 +44,16 @@ function migrationCard(migration) {
         ["Backup before the deploy", backup],
         ["Checked", time(checked)],
       ]),
-      lists.map(([field, title, listTone]) => part(title, h("ul.names", { class: listTone }, migration[field].map((entry) => h("li", h("code", entry)))))),
+      lists.map(([field, title, listTone]) =>
+        part(
+          title,
+          h(
+            "ul.names",
+            { class: listTone },
+            migration[field].map((entry) => h("li", h("code", entry))),
+          ),
+        ),
+      ),
     ),
   );
 }

@@ -12,7 +12,12 @@ import * as format from "../core/format.js";
 import { clusterLink } from "../core/router.js";
 
 const SHOWN_FINDINGS = 3;
-const MODES = { quorum: "Synchronous quorum", async: "Asynchronous", alone: "Single instance", follow: "Replica cluster" };
+const MODES = {
+  quorum: "Synchronous quorum",
+  async: "Asynchronous",
+  alone: "Single instance",
+  follow: "Replica cluster",
+};
 const URGENT = ["PossibleLoss", "Stalled", "Restoring"]; // conditions that matter even while the cluster is healthy
 const CONDITION_COLUMNS = [
   { title: "Condition", class: "nowrap", cell: (c) => c.type },
@@ -40,10 +45,16 @@ export function overviewPage({ cluster, overview, params }) {
 }
 
 function problems({ summary, conditions, replication: { switchover } }) {
-  const urgent = conditions.filter(({ type, problem, message }) => problem && URGENT.includes(type) && message !== summary.message);
+  const urgent = conditions.filter(
+    ({ type, problem, message }) => problem && URGENT.includes(type) && message !== summary.message,
+  );
   return [
     summary.health !== "healthy" &&
-      notice(summary.health === "unavailable" ? "critical" : "warning", `${format.words(summary.health)}.`, summary.message),
+      notice(
+        summary.health === "unavailable" ? "critical" : "warning",
+        `${format.words(summary.health)}.`,
+        summary.message,
+      ),
     urgent.map(({ type, message }) => notice("warning", `${format.words(type)}.`, message)),
     switchover?.state === "running" && notice("info", `Switching over to ${switchover.to}.`, switchover.message),
   ];
@@ -52,7 +63,11 @@ function problems({ summary, conditions, replication: { switchover } }) {
 function conditionList(conditions) {
   const rows = conditions.toSorted((a, b) => b.problem - a.problem);
   const count = rows.filter(({ problem }) => problem).length;
-  const summary = [h("div", h("h2", "Conditions")), count > 0 && badge("warning", `${count} to review`), icon("chevron")];
+  const summary = [
+    h("div", h("h2", "Conditions")),
+    count > 0 && badge("warning", `${count} to review`),
+    icon("chevron"),
+  ];
   return h(
     "details.card",
     h("summary.summary-line", summary),
@@ -68,14 +83,22 @@ function keyFigures({ summary, replication, storage }, history) {
   const freeBytes = primary.volumeUsedBytes == null ? storage.freeBytes : volumeBytes - primary.volumeUsedBytes;
   const isPostgres = summary.engine === "postgresql";
   return stats([
-    isPostgres && { label: "Throughput", value: format.number(primary.transactionsPerSecond), detail: "transactions/s on primary" },
+    isPostgres && {
+      label: "Throughput",
+      value: format.number(primary.transactionsPerSecond),
+      detail: "transactions/s on primary",
+    },
     isPostgres && {
       label: "Connections",
       value: format.number(primary.connections),
       detail: primary.maxConnections ? `of ${format.number(primary.maxConnections)} on primary` : "on primary",
       tone: primary.connections > 0.8 * primary.maxConnections && "warning",
     },
-    replication.nodes.length > 1 && { label: "Replication lag", value: format.seconds(summary.maxLagSeconds), detail: "slowest replica" },
+    replication.nodes.length > 1 && {
+      label: "Replication lag",
+      value: format.seconds(summary.maxLagSeconds),
+      detail: "slowest replica",
+    },
     {
       label: "Database size",
       value: format.bytes(primary.databaseBytes ?? storage.databaseBytes),
@@ -84,7 +107,8 @@ function keyFigures({ summary, replication, storage }, history) {
     {
       label: "Last backup",
       value: summary.lastBackupAt ? time(summary.lastBackupAt) : "Never",
-      detail: summary.backupsHealthy != null && (summary.backupsHealthy ? "backups are healthy" : "backups need attention"),
+      detail:
+        summary.backupsHealthy != null && (summary.backupsHealthy ? "backups are healthy" : "backups need attention"),
       tone: (summary.backupsHealthy === false || !summary.lastBackupAt) && "warning",
     },
   ]);
@@ -96,6 +120,7 @@ function worstFindings(cluster) {
   const all = findings.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, `View all ${findings.length}`);
   const items = findings.slice(0, SHOWN_FINDINGS).map((finding) => findingSummary(cluster, finding));
   if (!data) return card("Findings", null, error ? errorState(error, "findings") : loading("findings"));
-  const incomplete = data.notes.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, "Some checks did not run");
+  const incomplete =
+    data.notes.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, "Some checks did not run");
   return card("Findings", all, items.length ? h("ul.list", items) : emptyState("good", "No findings", incomplete));
 }

@@ -19,7 +19,10 @@ export function signInPage() {
       "form.card.stack",
       { onsubmit: signIn },
       h("h1", { tabindex: -1 }, "Sign in"),
-      h("p", "The dashboard acts with your own Kubernetes permissions. Paste a bearer token, for example from this command:"),
+      h(
+        "p",
+        "The dashboard acts with your own Kubernetes permissions. Paste a bearer token, for example from this command:",
+      ),
       codeBlock("command", "kubectl create token ACCOUNT -n NAMESPACE"),
       // The field has no name, so that not even a native submission could put the token into a URL.
       h("label.field", "Token", h("input", { id: "token", type: "password", required: true, autocomplete: "off" })),

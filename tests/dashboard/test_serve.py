@@ -1,0 +1,139 @@
+"""The dashboard of the real `matriarch serve`, on real PostgreSQL and SQLite databases."""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Browser, expect
+
+from dev.host import PROJECT
+from dev.kubectl import wait
+from dev.ports import free_port
+from dev.rootfs import Rootfs
+from tests.dashboard.tab import MARKUP, open_tab
+from tests.insights.workload_server import Postgres
+
+TABLE = '"' + MARKUP.replace('"', '""') + '"'
+
+
+@contextmanager
+def serve(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
+    """Run `matriarch serve`, and yield its address and its process."""
+    port, log = free_port("127.0.0.1"), folder / "serve.log"
+    command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--url", url, "--port", str(port)]
+    command += ["--store", str(folder / "store"), "--unencrypted", *options]
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder)}
+    with log.open("wb") as output:
+        process = subprocess.Popen(command, cwd=folder, env=environment, stdout=output, stderr=output)
+    try:
+        wait("matriarch serve", lambda: f":{port}/" in log.read_text(), timeout=60, show=log.read_text)
+        yield f"http://127.0.0.1:{port}", process
+    finally:
+        process.terminate()
+        process.wait(30)
+
+
+@pytest.fixture
+async def postgres(pg_rootfs: Rootfs, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Postgres]:
+    server = Postgres(pg_rootfs, tmp_path_factory.mktemp("postgres"))
+    try:
+        await server.create()
+        yield server
+    finally:
+        server.stop()
+
+
+async def test_from_a_slow_database_to_the_fix_by_keyboard(
+    browser: Browser, postgres: Postgres, tmp_path: Path
+) -> None:
+    url = f"postgresql://postgres@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
+    async with postgres.session("postgres", "postgres") as database:
+        await database.execute(
+            f"CREATE TABLE {TABLE} AS SELECT n AS id, n % 5000 AS owner FROM generate_series(1, 100000) n"
+        )
+        await database.execute("ANALYZE")
+        await postgres.reset_statements()
+        query = f"SELECT id FROM {TABLE} WHERE owner = $1"
+        for owner in range(30):
+            await database.fetch(query, owner)
+
+    with serve(tmp_path, url) as (address, _):
+        async with open_tab(browser, address) as tab:
+            page, keyboard = tab.page, tab.page.keyboard
+            await page.goto(address)  # without a sign-in, straight to the only database
+            await tab.tab_to(tab.card("Findings").get_by_role("link", name="Missing index"))
+            await keyboard.press("Enter")
+            finding = page.locator("details[open]")
+            await expect(finding.locator(".code").nth(1).locator("code")).to_have_text(query)
+            await expect(finding).to_contain_text("Seq Scan")
+            await expect(finding.locator(".costs strong")).to_have_count(2)
+            await tab.audit("serve-findings")
+            await tab.tab_to(finding.get_by_role("button", name="Copy fix"))
+            await keyboard.press("Enter")
+            await expect(page.locator("#announcements")).not_to_be_empty()
+            fix = await page.evaluate("navigator.clipboard.readText()")
+
+            await tab.tab_to(finding.get_by_role("link"))
+            await keyboard.press("Enter")
+            await expect(page.locator(".expanded .query-link")).to_have_text(query)
+            await expect(page.locator(".expanded").get_by_role("cell", name="30", exact=True)).to_be_visible()
+            await expect(page.locator(".expanded")).to_contain_text(fix)
+            await tab.audit("serve-queries")
+
+            await tab.open("overview")
+            await expect(tab.button("Switch over")).to_have_count(0)
+            chart = page.get_by_role("slider", name="Storage")
+            await expect(chart).not_to_have_attribute("aria-valuemax", "0", timeout=60_000)  # a second sample
+            await tab.tab_to(chart)
+            await keyboard.press("Home")
+            await expect(chart).to_have_attribute("aria-valuenow", "0")
+            await expect(chart).to_have_attribute("aria-valuetext", re.compile(r"[\d.]+ MiB$"))
+            await tab.audit("serve-overview")
+            async with page.expect_response(re.compile("seconds=86400")):
+                await page.get_by_role("link", name="24h").click()
+
+    async with postgres.session("postgres", "postgres") as database:
+        await database.execute(fix)
+        assert "Index" in str(await database.fetch(f"EXPLAIN {query}", 1))
+
+
+async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "notes.db")) as database:
+        database.executescript("CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept')")
+    with serve(tmp_path, f"file:{tmp_path}/notes.db", "--allow-restore") as (address, process):
+        async with open_tab(browser, address) as tab:
+            await tab.page.goto(address)
+            await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
+            for name in ("queries", "migrations", "backups"):
+                await tab.open(name)
+                await expect(tab.page.locator(".empty")).to_be_visible()
+                await expect(tab.button("Retry now")).to_have_count(0)
+            for action, confirm in (("Back up", "Start backup"), ("Restore to a copy", "Start restore")):
+                await tab.button(action).click()
+                await tab.button(confirm).click()
+                await expect(tab.dialog.locator(".notice.good")).to_be_visible()
+                await tab.button("Close").click()
+            await expect(tab.card("Backups")).to_contain_text("Verified")
+
+            light = await tab.page.locator("body").evaluate("body => getComputedStyle(body).backgroundColor")
+            await tab.button("Theme: system").click()
+            await tab.button("Theme: light").click()
+            await tab.page.reload()
+            await expect(tab.page.locator("body")).not_to_have_css("background-color", light)
+
+            await expect(tab.card("Backups")).to_be_visible()
+            process.terminate()
+            await expect(tab.page.locator(".liveness")).to_have_text("Stale")
+            await expect(tab.card("Backups")).to_contain_text("Verified")
+
+    (copy,) = tmp_path.glob("*-copy.db")
+    with closing(sqlite3.connect(copy)) as database:
+        assert database.execute("SELECT text FROM notes").fetchall() == [("kept",)]
