@@ -3,7 +3,7 @@
     python -m dev.screenshots [--name KUBERNETES] [--output FOLDER] [--all]
 
 The run takes about six minutes. It installs the operator on a local Kubernetes, loads CodePal with two of its indexes
-dropped, and runs a workload. It then backs up, runs a drill, and switches over, partly through the dashboard itself.
+dropped, and runs a workload. It then takes two backups, one through the dashboard itself, and runs a drill.
 The namespace `codepal-prod` is replaced, and deleted at the end.
 """
 
@@ -84,9 +84,9 @@ async def load_codepal(connection: asyncpg.Connection[asyncpg.Record]) -> None:
 
 
 async def run_client(uri: str) -> None:
-    """Send the workload until cancelled, and reconnect after a switchover."""
+    """Send the workload until cancelled, and reconnect after a failover."""
     while True:
-        with contextlib.suppress(asyncpg.PostgresError, asyncpg.InterfaceError, OSError):
+        with contextlib.suppress(asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError):
             connection = await asyncpg.connect(uri, timeout=5)
             try:
                 ids = {
@@ -120,13 +120,12 @@ def create_token(kubectl: Kubectl) -> str:
     return kubectl.run("create", "token", "oncall", "-n", NAMESPACE).strip()
 
 
-async def run_action(page: Page, name: str, confirm: str) -> None:
-    say(f"{name} in the dashboard")
-    await page.get_by_role("button", name=name).click()
-    dialog = page.get_by_role("dialog")
-    await dialog.get_by_role("button", name=confirm).click()
-    await expect(dialog.locator(".notice.good")).to_be_visible(timeout=120_000)
-    await dialog.get_by_role("button", name="Close").click()
+async def back_up_in_dashboard(page: Page) -> None:
+    say("logical backup")
+    await page.get_by_role("button", name="Back up").click()
+    await page.get_by_role("button", name="Start backup").click()
+    await expect(page.locator("dialog .notice.good")).to_be_visible(timeout=180_000)
+    await page.get_by_role("button", name="Close").click()
 
 
 async def capture(page: Page, output: Path, *, everything: bool) -> None:
@@ -134,9 +133,8 @@ async def capture(page: Page, output: Path, *, everything: bool) -> None:
         await page.get_by_role("navigation", name="Pages").get_by_role("link", name=name).click()
         await expect(page.locator("h1")).to_contain_text(name)
         await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
-        if name == "queries":
-            await page.locator(".query-link").first.click()
         await page.mouse.move(0, 0)
+        await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
         await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
         await page.screenshot(path=output / f"dashboard-{name}.png")
         say(f"saved dashboard-{name}.png")
@@ -148,16 +146,15 @@ async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> 
     async with chromium() as browser, asyncio.TaskGroup() as tasks:
         clients = [tasks.create_task(run_client(uri)) for _ in range(6)]
         # The certificate is the one that the API generated for itself, for its Service's name.
-        page = await browser.new_page(viewport={"width": 1440, "height": 1100}, ignore_https_errors=True)
+        page = await browser.new_page(ignore_https_errors=True)
         await page.goto(f"https://{address}/#/clusters/{NAMESPACE}/orders/overview?range=15m")
         await page.get_by_label("Token").fill(create_token(orders.kubectl))
         await page.get_by_role("button", name="Sign in").click()
         await asyncio.to_thread(back_up_and_start_drill, orders.kubectl)
-        await run_action(page, "Back up", "Start backup")
-        await run_action(page, "Switch over", "Switch over")
+        await back_up_in_dashboard(page)
         await asyncio.to_thread(wait_for_drill, orders.kubectl)
         await asyncio.to_thread(orders.wait_ready)
-        await asyncio.sleep(max(30, load_ends - time.monotonic()))
+        await asyncio.sleep(max(10, load_ends - time.monotonic()))
         await capture(page, output, everything=everything)
         for client in clients:
             client.cancel()

@@ -19,7 +19,7 @@ from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
-from tests.apiserver.test_backup_restores import restored, source, verified
+from tests.apiserver.test_backup_restores import FILE, restored, source, verified
 from tests.apiserver.test_web import Replicas, web
 from tests.dashboard.tab import MARKUP, PAGES, Tab, open_tab
 
@@ -348,9 +348,8 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
     await world.cluster()
     await world.make("Backup", "base", {"cluster": "orders", "method": "physical"})
     store = {"name": "offsite", "s3": {"bucket": "backups"}}
-    file = "backup-2026-03-01T02:00:00.000Z-abcdef2345.base"
     await set_status(
-        world, "Backup", "base", phase="Complete", backupName=file, id="abcdef2345", store=store,
+        world, "Backup", "base", phase="Complete", backupName=FILE, id="abcdef2345", store=store,
         finishedAt="2026-03-01T02:00:09Z",
     )  # fmt: skip
     archive = {"store": "offsite", "lastStoredAt": "2026-03-03T05:00:09Z"}

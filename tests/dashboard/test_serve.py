@@ -118,6 +118,8 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
                 await expect(tab.button("Retry now")).to_have_count(0)
             for action, confirm in (("Back up", "Start backup"), ("Restore to a copy", "Start restore")):
                 await tab.button(action).click()
+                if confirm == "Start restore":
+                    await tab.dialog.get_by_label("Name of the copy").fill("copy")
                 await tab.button(confirm).click()
                 await expect(tab.dialog.locator(".notice.good")).to_be_visible()
                 await tab.button("Close").click()
@@ -134,6 +136,5 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
             await expect(tab.page.locator(".liveness")).to_have_text("Stale")
             await expect(tab.card("Backups")).to_contain_text("Verified")
 
-    (copy,) = tmp_path.glob("*-copy.db")
-    with closing(sqlite3.connect(copy)) as database:
+    with closing(sqlite3.connect(tmp_path / "copy.db")) as database:
         assert database.execute("SELECT text FROM notes").fetchall() == [("kept",)]

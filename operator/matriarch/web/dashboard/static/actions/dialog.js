@@ -13,7 +13,7 @@ import { redraw } from "../core/redraw.js";
 
 let current = null; // {action, context, values, submitting, error, operation}
 
-/** With `rowLabel`, the button is a small one for a table row. Without permission, the dialog says what is missing. */
+/** With `rowLabel`, the button is a small one for a table row. Without permission, the dialog explains what is missing. */
 export function actionButton(action, context, rowLabel) {
   const onclick = () => {
     current = { action, context, values: {} };
@@ -39,7 +39,7 @@ export function dialog() {
   const { action, context, operation } = current;
   return h(
     "dialog",
-    { "aria-labelledby": "dialog-title", onclose: closeDialog },
+    { "aria-labelledby": "dialog-title", oncancel: closeDialog, onclose: ({ target }) => target.open || closeDialog() },
     h(
       "form.stack",
       { onsubmit: submit, oninput: edit },

@@ -23,8 +23,14 @@ export function stateBadge(state) {
   return badge(tone ?? "info", format.words(state));
 }
 
-export function healthBadge({ health }) {
-  return badge(HEALTH_TONES[health], format.words(health));
+/** Return the tone and the label of a cluster's health. */
+export function describeHealth({ health, phase }) {
+  if (phase === "SwitchingOver") return [health === "unavailable" ? "warning" : "info", "Switching over"];
+  return [HEALTH_TONES[health], format.words(health)];
+}
+
+export function healthBadge(summary) {
+  return badge(...describeHealth(summary));
 }
 
 export function engineName({ engine, version }) {
@@ -85,7 +91,9 @@ export function table({ label, columns, rows, key, detail }) {
       { key: key(row), class: extra && "expanded" },
       h(
         "tr",
-        shown.map((column) => h("td", { class: column.class }, column.cell(row))),
+        shown.map((column) =>
+          h("td", { class: column.class, "data-label": column.class === "numeric" && column.title }, column.cell(row)),
+        ),
       ),
       extra && h("tr", h("td.detail", { colspan: shown.length }, extra)),
     );

@@ -4,7 +4,7 @@ import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
 import { redraw } from "../core/redraw.js";
 
-const TICK_STEPS = [60, 180, 300, 900, 1800, 3600, 7200, 21600, 43200, 86400, 172800, 604800];
+const TICK_STEPS = [60, 120, 300, 900, 1800, 3600, 7200, 21600, 43200, 86400, 172800, 604800];
 const COLORS = 6;
 
 let selectedTime = null; // shared, so that all charts show the same time
@@ -104,7 +104,7 @@ function roundUp(value, base) {
 }
 
 function timeTicks({ start, end }) {
-  const step = TICK_STEPS.find((candidate) => (end - start) / candidate <= 5) ?? TICK_STEPS.at(-1);
+  const step = TICK_STEPS.find((candidate) => (end - start) / candidate <= 4) ?? TICK_STEPS.at(-1);
   const offset = new Date(start * 1000).getTimezoneOffset() * 60; // ticks fall on round local times
   const ticks = [];
   for (let time = Math.ceil((start - offset) / step) * step + offset; time <= end; time += step) {

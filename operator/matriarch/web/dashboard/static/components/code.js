@@ -20,7 +20,7 @@ export function highlightSql(sql) {
   });
 }
 
-/** `name` says what the text is, as in "fix". */
+/** `name` describes the text, as in "fix". */
 export function codeBlock(name, text, content = text) {
   const label = lastCopy?.text === text ? lastCopy.label : "Copy";
   return h(

@@ -1,7 +1,7 @@
 // One cluster at a glance: its problems, key figures, topology, worst findings and charts.
 
 import * as api from "../api.js";
-import { badge, card, notice, stats, table, time } from "../components/basics.js";
+import { badge, card, describeHealth, notice, stats, table, time } from "../components/basics.js";
 import { findingSummary } from "../components/finding.js";
 import { icon } from "../components/icons.js";
 import { metricsSection, selectedRange } from "../components/metrics.js";
@@ -44,19 +44,15 @@ export function overviewPage({ cluster, overview, params }) {
   ];
 }
 
-function problems({ summary, conditions, replication: { switchover } }) {
+function problems({ summary, conditions }) {
   const urgent = conditions.filter(
     ({ type, problem, message }) => problem && URGENT.includes(type) && message !== summary.message,
   );
+  const [tone, label] = describeHealth(summary);
+  const message = summary.message.startsWith(label) ? [summary.message] : [`${label}.`, summary.message];
   return [
-    summary.health !== "healthy" &&
-      notice(
-        summary.health === "unavailable" ? "critical" : "warning",
-        `${format.words(summary.health)}.`,
-        summary.message,
-      ),
-    urgent.map(({ type, message }) => notice("warning", `${format.words(type)}.`, message)),
-    switchover?.state === "running" && notice("info", `Switching over to ${switchover.to}.`, switchover.message),
+    tone !== "good" && notice(tone, ...message),
+    urgent.map((condition) => notice("warning", `${format.words(condition.type)}.`, condition.message)),
   ];
 }
 

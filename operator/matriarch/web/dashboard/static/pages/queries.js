@@ -98,12 +98,12 @@ function queryDetails({ id, database, query, totalMs, previousMeanMs }, findings
       ["Earlier mean", earlier],
       ["Query ID", id],
     ]),
-    findings.map((finding) =>
+    findings.map((finding, index) =>
       h(
         "div.card.stack.cause",
         { key: findingKey(finding) },
         h("p.row", kindBadge(finding), h("strong", finding.title)),
-        findingDetails({ ...finding, query: null }),
+        findingDetails({ ...finding, query: null, plan: index === 0 && finding.plan }),
       ),
     ),
   );
