@@ -79,6 +79,7 @@ nav:
       - inspect.md
       - emergencies.md
       - alerts.md
+      - dashboard.md
       - insights.md
   - Reference:
       - Resources: reference/api.md

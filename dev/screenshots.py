@@ -34,7 +34,7 @@ NAMESPACE = "codepal-prod"
 BUCKET = "screenshots"
 LOAD_SECONDS = 180
 PAGES = ("overview", "findings", "queries", "backups", "migrations", "events")
-PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light", "backups": "dark"}
+PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light"}
 
 # Each statement has a weight, and takes the ID of a user or of a project.
 WORKLOAD = (
@@ -134,7 +134,7 @@ async def capture(page: Page, output: Path, *, everything: bool) -> None:
         await expect(page.locator("h1")).to_contain_text(name)
         await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
         await page.mouse.move(0, 0)
-        await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
+        await page.set_viewport_size({"width": 1440, "height": 1170 if name in ("overview", "findings") else 620})
         await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
         await page.screenshot(path=output / f"dashboard-{name}.png")
         say(f"saved dashboard-{name}.png")
