@@ -91,22 +91,23 @@ def test_one_operation_runs_at_a_time_and_a_repeat_starts_none(tmp_path: Path, d
         assert restarted.get(first["watch"])["state"] == "Complete"
 
 
+@pytest.mark.parametrize("options", [(), ("--unencrypted",)])
 def test_a_missed_run_is_made_up_and_only_scheduled_backups_expire(
-    tmp_path: Path, database: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, database: Path, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
 ) -> None:
     (tmp_path / "backups").mkdir()
     store, key = LocalDirectory(LocalStore(path=str(tmp_path / "backups"))), Kek.parse(KEY.encode(), origin="test")
 
     def old_backup(days: int, schedule: str | None) -> None:
         stamp = names.timestamp(datetime.now(UTC) - timedelta(days=days))
-        task = BackupTask(resource=f"{schedule or 'manual'}-{days}", schedule=schedule)
+        task = BackupTask(resource=f"{schedule or 'manual'}-{days}", schedule=schedule, encryption=not options)
         with monkeypatch.context() as patch:
             patch.setattr(names, "timestamp", lambda _: stamp)
-            engine.backup(engine.BackupRequest(store=store, path=database, key=key, task=task))
+            engine.backup(engine.BackupRequest(store=store, path=database, key=None if options else key, task=task))
 
     for days, schedule in ((40, None), (20, "serve"), (5, "serve"), (4, "serve"), (3, "serve")):
         old_backup(days, schedule)
-    with serving(tmp_path, URL, BACKUP_SCHEDULE="@daily", BACKUP_RETENTION_DAYS="10") as server:
+    with serving(tmp_path, URL, *options, BACKUP_SCHEDULE="@daily", BACKUP_RETENTION_DAYS="10") as server:
 
         def complete() -> Any:
             return "BackupComplete" in {e["reason"] for e in server.get("/api/database/events")["events"]} or None

@@ -94,9 +94,10 @@ class LocalBackend:
         restores = self._operations.of_kind("Restore")
         verified = {each.manifest.body.id for each in restores if each.manifest and each.state == "Complete"}
         stored = [responses.stored_backup(self.name, each, verified=each.body.id in verified) for each in manifests]
-        attempts = [each for each in self._operations.of_kind("Backup") if each.state != "Complete"]
-        by_name = {each["name"]: each for each in (*(responses.backup(self.name, a) for a in attempts), *stored)}
-        found = sorted(by_name.values(), key=lambda each: each["created"] or "", reverse=True)
+        unstored = [
+            responses.backup(self.name, each) for each in self._operations.of_kind("Backup") if not each.manifest
+        ]
+        found = sorted([*unstored, *stored], key=lambda each: each["created"] or "", reverse=True)
         return {"total": len(found), "backups": found[:limit]}
 
     async def backup_health(self, selection: Selection) -> models.Health:

@@ -108,10 +108,11 @@ class Backups:
     async def _apply_retention(self, transfer: Transfer) -> None:
         """Delete expired scheduled backups. A failure becomes an event, because the backup itself succeeded."""
         rules = Retention(days=self._settings.backups.retention_days, schedule=SCHEDULE)
+        keys = transfer.keys if self._settings.backups.encrypt else ()  # with a key, unencrypted backups do not count
         subject = f"BackupSchedule/{SCHEDULE}"
         transfer.tracker.step("Applying retention")
         try:
-            done = await in_thread(lambda: expire.retain(transfer.store, transfer.keys, rules, None))
+            done = await in_thread(lambda: expire.retain(transfer.store, keys, rules, None))
         except MatriarchError as error:
             self.operations.record(subject, "RetentionFailed", str(error), warning=True)
             return
