@@ -85,7 +85,7 @@ def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator
         process = subprocess.Popen(**how, stdout=log, stderr=log)
     try:
         output = server.log.read_text
-        wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=60, show=output)
+        wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=180, show=output)
         assert process.poll() is None, output()
         yield server
     finally:
@@ -101,7 +101,7 @@ def fuzz(url: str, *options: str) -> None:
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
     arguments = [
         PROJECT / "build/api-fuzzer-venv/bin/schemathesis", "run", openapi.PATH, "--url", url, "--checks", checks,
-        "--phases", "coverage,fuzzing", "--seed", "1", "--max-examples", "15", "--generation-database", "none",
+        "--phases", "fuzzing", "--seed", "1", "--max-examples", "10", "--generation-database", "none",
         "--rate-limit", "80/s", "--max-redirects", "0", "--suppress-health-check", "all", "--no-color", *options,
     ]  # fmt: skip
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler, Middleware
 
 from matriarch.common.errors import MatriarchError
@@ -26,11 +27,20 @@ BackendFactory = Callable[[web.Request], Backend]
 """Returns the backend that acts for the request's caller. Raises MatriarchError to reject the request."""
 
 log = logging.getLogger(__name__)
+# aiohttp answers malformed HTTP with 400, but also logs a traceback that quotes the header, which may hold a token.
+_protocol_log = log.getChild("protocol")
+_protocol_log.addFilter(
+    lambda record: (
+        not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError | web.RequestPayloadError))
+    )
+)
 
 
 def application(backend_for: BackendFactory, *guards: Middleware) -> web.Application:
     """Build the application. `guards` see every request first, and raise MatriarchError to reject it."""
-    app = web.Application(client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards])
+    app = web.Application(
+        client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards], handler_args={"logger": _protocol_log}
+    )
     app.router.add_get(LIVENESS, _alive)
     dashboard.add_routes(app)
     limiter = Limiter()
