@@ -29,11 +29,8 @@ BackendFactory = Callable[[web.Request], Backend]
 log = logging.getLogger(__name__)
 # aiohttp answers malformed HTTP with 400, but also logs a traceback that quotes the header, which may hold a token.
 _protocol_log = log.getChild("protocol")
-_protocol_log.addFilter(
-    lambda record: (
-        not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError | web.RequestPayloadError))
-    )
-)
+_MALFORMED = (HttpProcessingError, web.RequestPayloadError)
+_protocol_log.addFilter(lambda record: not (record.exc_info and isinstance(record.exc_info[1], _MALFORMED)))
 
 
 def application(backend_for: BackendFactory, *guards: Middleware) -> web.Application:
