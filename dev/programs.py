@@ -12,11 +12,12 @@
 | helm | the chart's tool | its version |
 | kstatus | how Flux and Helm judge a resource, for tests | dev/go/kstatus/go.sum |
 | promtool | Prometheus's rule engine, for tests of the alerts | its version |
+| prometheus | the server, for end-to-end tests of the alerts and dashboards | its version |
 | litestream | continuous shipping of SQLite databases, for its tests and the benchmark | its version |
 
 Packaged builds are preferred, and every program is compiled if its package is unavailable. With micromamba, Kubernetes,
 CoreDNS and Helm come from conda-forge (`dev/conda.py`); kubebox is then a script that calls the component by its name.
-With apt, etcd and promtool come from Debian (`dev/debian.py`).
+With apt, etcd, promtool and prometheus come from Debian (`dev/debian.py`).
 
 A program's file name in the cache holds a hash of what it is made of: a change builds a new file beside the old one,
 and a file under its final name is always whole. `bin/NAME` is a link to the newest, and `bin/kubectl` calls kubebox's.
@@ -147,6 +148,15 @@ PROGRAMS = {
             "promtool",
             "4-6 min",
             module=f"{_PROMETHEUS}/cmd/promtool",
+            version="v0.316.0",
+            tags="remove_all_sd",
+            tests=True,
+            package="prometheus",
+        ),
+        Program(
+            "prometheus",
+            "4-6 min",
+            module=f"{_PROMETHEUS}/cmd/prometheus",
             version="v0.316.0",
             tags="remove_all_sd",
             tests=True,
