@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from dev.generate import cli_reference
+from dev.generate import cli_reference, grafana
 from dev.generate.crdgen import definition
 from dev.generate.reference import page
 from matriarch.api.backup.schedule import BackupSchedule
@@ -55,6 +55,7 @@ def files(root: Path = ROOT) -> dict[str, str]:
         made[f"helm/matriarch/templates/crds/{name}"] = header + for_helm(text)
     made["crds/Kustomization"] = _kustomization()
     made["manifests/argocd/argocd-cm.yaml"] = _argocd((root / HEALTH).read_text(encoding="utf-8"))
+    made |= grafana.files()
     made["docs/reference/api.md"] = page(KINDS)
     made["docs/reference/cli.md"] = cli_reference.page()
     # The command puts it into recovery bundles, also where there are no docs.

@@ -27,8 +27,9 @@ spec:
             runbook: docs/runbooks/MatriarchBackupFailed.md
         - alert: MatriarchBackupUnhealthy
           expr: >-
-            max by (namespace, cluster) (matriarch_backup_unhealthy) == 1
-            or max by (namespace, cluster) (matriarch_backup_schedule_stalled) == 1
+            (max by (namespace, cluster) (matriarch_backup_unhealthy) == 1
+            or max by (namespace, cluster) (matriarch_backup_schedule_stalled) == 1)
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Hibernated"}
           for: 30m
           labels: {severity: critical}
           annotations:
@@ -90,3 +91,17 @@ spec:
           annotations:
             summary: "Old WAL of {{ $labels.namespace }}/{{ $labels.cluster }} is not being deleted, or its store cannot be checked."
             runbook: docs/runbooks/MatriarchWalExpiryFrozen.md
+        - alert: MatriarchBackupMissing
+          # A replica cluster relies on its source's backups, and a shipped SQLite database can be restored without
+          # one.
+          expr: >-
+            time() - max by (namespace, cluster) (matriarch_cluster_creation_timestamp_seconds) > 86400
+            and on (namespace, cluster) matriarch_cluster_condition{type="BackupHealthy", reason!="NotConfigured"}
+            unless on (namespace, cluster) matriarch_backup_last_success_timestamp_seconds
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Shipping", status="True"}
+            unless on (namespace, cluster) matriarch_cluster_condition{type=~"FollowsSource|Hibernated"}
+          for: 10m
+          labels: {severity: critical}
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has a backup store but no backup."
+            runbook: docs/runbooks/MatriarchBackupMissing.md

@@ -101,3 +101,23 @@ spec:
           annotations:
             summary: "The replica cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not receiving WAL from its source."
             runbook: docs/runbooks/MatriarchSourceNotFollowed.md
+        - alert: MatriarchInstancesNotReady
+          expr: >-
+            max by (namespace, cluster) (matriarch_cluster_instances_ready) < max by (namespace, cluster) (matriarch_cluster_instances_wanted)
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Available", status="False", reason!="ReplicaCluster"}
+            unless on (namespace, cluster) matriarch_cluster_new == 1
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Restoring", status="True"}
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Hibernated"}
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} has fewer ready instances than its spec requires."
+            runbook: docs/runbooks/MatriarchInstancesNotReady.md
+        - alert: MatriarchPrimaryChanged
+          expr: >-
+            max by (namespace, cluster) (matriarch_cluster_epoch)
+            > (max by (namespace, cluster) (matriarch_cluster_epoch offset 15m) > 0)
+          labels: {severity: info}
+          annotations:
+            summary: "{{ $labels.namespace }}/{{ $labels.cluster }} had a failover, a switchover or a restart of its primary."
+            runbook: docs/runbooks/MatriarchPrimaryChanged.md

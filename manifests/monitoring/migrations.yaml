@@ -13,3 +13,13 @@ spec:
           annotations:
             summary: "Migration {{ $labels.migration }} of {{ $labels.namespace }}/{{ $labels.cluster }} has stopped and needs manual intervention."
             runbook: docs/runbooks/MatriarchMigrationFailed.md
+        - alert: MatriarchMigrationPending
+          expr: >-
+            max by (namespace, cluster, migration) (matriarch_migration_pending) > 0
+            unless max by (namespace, cluster, migration) (matriarch_migration_failed) == 1
+            unless on (namespace, cluster) matriarch_cluster_condition{type="Hibernated"}
+          for: 30m
+          labels: {severity: warning}
+          annotations:
+            summary: "Migration {{ $labels.migration }} of {{ $labels.namespace }}/{{ $labels.cluster }} has had pending migrations for 30 minutes."
+            runbook: docs/runbooks/MatriarchMigrationPending.md

@@ -233,6 +233,14 @@ CASES = (
         "Backups of prod/orders are failing, overdue or have never run.",
         what="no-such-cluster",
     ),
+    Case(
+        "MatriarchBackupUnhealthy",
+        "critical",
+        {"matriarch_backup_unhealthy": YES},
+        {"matriarch_backup_unhealthy": YES, condition("Hibernated", "True", "Hibernated"): YES},
+        "Backups of prod/orders are failing, overdue or have never run.",
+        what="hibernated",
+    ),
     _flag(
         "MatriarchBackupKeyGone",
         "critical",

@@ -16,7 +16,7 @@ from dev.host import PROJECT
 Object = dict[str, Any]
 
 FOLDER = PROJECT / "manifests" / "monitoring"
-_UNITS = {"": 0, "s": 0, "m": 1, "h": 60}
+_UNITS = {"": 0, "s": 0, "m": 1, "h": 60, "d": 1440}
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +38,19 @@ def groups() -> list[Object]:
 
 
 def rules() -> list[Rule]:
-    return [Rule(spec["alert"], minutes(spec.get("for", "")), spec) for group in groups() for spec in group["rules"]]
+    """Return the alerting rules. An alert with two severities has two."""
+    specs = [spec for group in groups() for spec in group["rules"] if "alert" in spec]
+    return [Rule(spec["alert"], minutes(spec.get("for", "")), spec) for spec in specs]
+
+
+def metric_names(expression: str) -> set[str]:
+    """Return the metrics of Matriarch's exporters that a PromQL expression reads."""
+    return set(re.findall(r"(?<![\w:])(?:matriarch|pg|pgbouncer)_\w+", expression))
 
 
 def minutes(duration: str) -> int:
     """Of Prometheus's `30m` or `1h`; these rules are not finer."""
-    match = re.fullmatch(r"(?:(\d+)([mh]))?", duration)
+    match = re.fullmatch(r"(?:(\d+)([mhd]))?", duration)
     assert match, f"{duration} is not whole minutes"
     return int(match[1] or 0) * _UNITS[match[2] or ""]
 

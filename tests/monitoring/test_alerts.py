@@ -9,7 +9,8 @@ import pytest
 
 from dev.host import PROJECT
 from tests.monitoring.cases import CASES, Case, condition
-from tests.monitoring.engine import Engine, Object, Value, expect, fires, line, rules, series
+from tests.monitoring.database_cases import DATABASE_CASES
+from tests.monitoring.engine import Engine, Object, Value, expect, fires, groups, line, rules, series
 
 ABSENT = "MatriarchMetricsAbsent"
 RESTARTS = "MatriarchControllerRestarts"
@@ -33,19 +34,18 @@ by_case = pytest.mark.parametrize("case", CASES, ids=lambda c: c.name)
 def test_prometheus_takes_the_rules(engine: Engine) -> None:
     done = engine.run("check", "rules", "--lint=all", "--lint-fatal", engine.rules)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert f"{len(rules())} rules found" in done.stdout
+    assert f"{sum(len(group['rules']) for group in groups())} rules found" in done.stdout
 
 
 def test_each_alert_has_a_case_and_stands_once() -> None:
-    assert {RESTARTS, *(case.alert for case in CASES)} == {rule.alert for rule in rules()}
-    assert len({rule.alert for rule in rules()}) == len(rules())
+    tested = {(RESTARTS, "critical"), *((case.alert, case.severity) for case in (*CASES, *DATABASE_CASES))}
+    assert sorted(tested) == sorted((rule.alert, rule.spec["labels"]["severity"]) for rule in rules())
 
 
 def test_the_page_of_alerts_is_right() -> None:
     rows = _ROW.findall((PROJECT / "docs/alerts.md").read_text())
-    told = {alert: (runbook, severity, "" if after == "at once" else after) for alert, runbook, severity, after in rows}
-    assert len(told) == len(rows)
-    assert told == {r.alert: (r.alert, r.spec["labels"]["severity"], r.spec.get("for", "")) for r in rules()}
+    shipped = [(r.alert, r.alert, r.spec["labels"]["severity"], r.spec.get("for", "at once")) for r in rules()]
+    assert sorted(rows) == sorted(shipped)
 
 
 def test_each_alert_has_its_runbook_and_no_runbook_is_left_over() -> None:

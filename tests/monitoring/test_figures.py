@@ -27,7 +27,8 @@ from matriarch.controller.migration.status import migration_gauges
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.schedule import drill_status
 from tests.monitoring.cases import RESOURCE
-from tests.monitoring.engine import Engine, Object, expect, fires, rules, series
+from tests.monitoring.database_cases import DATABASE_CASES
+from tests.monitoring.engine import Engine, Object, expect, fires, metric_names, rules, series
 
 NOW = datetime(2026, 11, 25, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)
@@ -57,6 +58,8 @@ CONDITIONS = {
     },
 }
 """Of `orders` all is ill that can be while there is a primary; `lost` has none."""
+STATUS_RULES = [rule for rule in rules() if rule.alert not in {case.alert for case in DATABASE_CASES}]
+"""The rules that one scrape of the controller can fire."""
 _SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 _LABEL = re.compile(r'(\w+)="([^"]*)"')
 
@@ -110,8 +113,8 @@ def test_each_figure_says_what_it_is(exported: str) -> None:
 
 def test_each_rule_names_figures_and_labels_that_are_exported(exported: str) -> None:
     labels = {name: set(found) for name, found, _ in _samples(exported)}
-    for rule in rules():
-        used = set(re.findall(r"\bmatriarch_\w+", rule.spec["expr"]))
+    for rule in STATUS_RULES:
+        used = metric_names(rule.spec["expr"])
         assert used
         assert used <= set(labels), rule.alert
         grouped = {word for by in re.findall(r"by \(([^)]*)\)", rule.spec["expr"]) for word in re.split(r",\s*", by)}
@@ -122,7 +125,7 @@ def test_each_rule_names_figures_and_labels_that_are_exported(exported: str) -> 
 
 def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: Engine, exported: str) -> None:
     """The scrape itself, repeated each minute, is what the rules are given here."""
-    length = max(rule.after for rule in rules()) + 5
+    length = max(rule.after for rule in STATUS_RULES) + 5
     now = int(NOW.timestamp())  # promtool's clock begins at 0
     given = [
         series(
@@ -133,7 +136,7 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
         for name, labels, value in _samples(exported)
     ]
     expected = []
-    for rule in rules():
+    for rule in STATUS_RULES:
         about = {"namespace": "prod", "cluster": "orders"}
         if rule.alert == "MatriarchClusterUnavailable":
             about["cluster"] = "lost"
@@ -163,7 +166,7 @@ def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
     told = [{"type": kind, "status": status, "reason": reason} for kind, (status, reason) in conditions.items()]
     return {
         "kind": "DatabaseCluster",
-        "metadata": {"namespace": "prod", "name": name},
+        "metadata": {"namespace": "prod", "name": name, "creationTimestamp": rfc3339(NOW)},
         "spec": {"instances": 3},
         "status": {
             "conditions": told,

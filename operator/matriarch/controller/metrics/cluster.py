@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, NamedTuple
 
 Place = tuple[str, str]
@@ -33,6 +34,9 @@ def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
         gauges["matriarch_cluster_instances_wanted"] = 0.0 if hibernates else float(wanted)
     if epoch is not None:
         gauges["matriarch_cluster_epoch"] = float(epoch)
+    if created := (resource.get("metadata") or {}).get("creationTimestamp"):
+        gauges["matriarch_cluster_creation_timestamp_seconds"] = datetime.fromisoformat(created).timestamp()
+    gauges["matriarch_cluster_monitoring_enabled"] = float((spec.get("monitoring") or {}).get("enabled") is not False)
     late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose
     reporting = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
     if reporting:

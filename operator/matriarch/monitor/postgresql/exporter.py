@@ -19,8 +19,10 @@ from matriarch.monitor.postgresql import collectors
 from matriarch.monitor.postgresql.connections import DATABASE_ERRORS, STATISTICS_DATABASE, Connection, session
 from matriarch.monitor.postgresql.custom_queries import run_custom_query
 from matriarch.monitor.postgresql.error_counters import read_error_counts
+from matriarch.monitor.postgresql.expiry import SEQUENCES, add_certificate_expiry
 from matriarch.monitor.postgresql.statements import QueryLatency, add_statements
 from matriarch.monitor.settings import Settings
+from matriarch.postgres.monitoring import INSIGHTS_ROLE
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +62,7 @@ class Exporter:
             metrics.include(sizes or Metrics())
         if counts := read_error_counts(self._settings.config.socket_directory):
             counts.add_to(metrics)
+        add_certificate_expiry(metrics, self._settings.config.tls_directory)
         has_failed = any(not step.startswith("the query ") for step in self._failures)
         metrics.add("pg_up", "Whether PostgreSQL accepts the monitor's connection and answers.", is_up)
         metrics.add("pg_exporter_last_scrape_error", "Whether a built-in collector failed.", has_failed)
@@ -90,6 +93,9 @@ class Exporter:
                 for (database,) in databases:
                     async with session(config, database) as connection:
                         collectors.TABLES.add_rows(metrics, await connection.fetch(collectors.TABLES.sql))
+                if (config.database,) in map(tuple, databases):
+                    async with session(config, config.database, INSIGHTS_ROLE) as connection:
+                        SEQUENCES.add_rows(metrics, await connection.fetch(SEQUENCES.sql))
         return metrics
 
     async def _collect_custom(self) -> dict[str, Metrics | None]:

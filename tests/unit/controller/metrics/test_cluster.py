@@ -54,8 +54,16 @@ def test_conditions_and_figures_of_a_cluster() -> None:
         "matriarch_cluster_epoch": 4,
         "matriarch_cluster_instances_ready": 2,
         "matriarch_cluster_instances_wanted": 3,
+        "matriarch_cluster_monitoring_enabled": 1,
         "matriarch_cluster_new": 0,
     }
+
+
+def test_creation_time_and_disabled_monitoring() -> None:
+    resource = {"metadata": {"creationTimestamp": "1970-01-02T00:00:00Z"}, "spec": {"monitoring": {"enabled": False}}}
+    gauges = cluster_gauges(resource).gauges
+    assert gauges["matriarch_cluster_creation_timestamp_seconds"] == 86400
+    assert gauges["matriarch_cluster_monitoring_enabled"] == 0
 
 
 def test_counters_keep_their_names_and_have_no_created_series() -> None:

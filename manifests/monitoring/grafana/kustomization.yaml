@@ -1,0 +1,13 @@
+# ConfigMaps for Grafana's dashboard sidecar: kubectl apply -n GRAFANA_NAMESPACE -k manifests/monitoring/grafana/
+# `make generate` writes the JSON files from dev/generate/grafana.py.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+generatorOptions:
+  disableNameSuffixHash: true
+  labels:
+    grafana_dashboard: "1"
+configMapGenerator:
+  - name: matriarch-fleet-dashboard
+    files: [matriarch-fleet.json]
+  - name: matriarch-cluster-dashboard
+    files: [matriarch-cluster.json]
