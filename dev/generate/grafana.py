@@ -152,7 +152,7 @@ CLUSTER: Mapping[str, Sequence[Panel]] = {
                for kind in ("timed", "requested")}),
     ),
     "Storage": (
-        Panel("Volume usage", "The data volume of each instance.", "percentunit", _by("instance", _VOLUME_USAGE, "max")),
+        Panel("Volume usage", "Each instance's data volume.", "percentunit", _by("instance", _VOLUME_USAGE, "max")),
         Panel("Database size", "Each PostgreSQL database.", "bytes", _by("datname", "pg_database_size_bytes{}", "max")),
         Panel("Growth per day", "The trend of each volume in the last six hours.", "bytes",
               _by("instance", "deriv(matriarch_volume_used_bytes{}[6h]) * 86400", "max")),

@@ -1,6 +1,6 @@
 """Rule tests for the alerts that need a history or the metrics of database Pods.
 
-A series is a number or promtool's `start+step`, with one sample per minute. Its labels default to the instance orders-1.
+A series is a number or promtool's `start+step`, with one sample per minute. It belongs to orders-1 by default.
 """
 
 from collections.abc import Mapping, Sequence
@@ -81,7 +81,8 @@ DATABASE_CASES = (
                  [{"matriarch_sqlite_up": 1}]),
     DatabaseCase("MatriarchInstanceMetricsAbsent", "warning", 15,
                  {_READY: 2, "matriarch_cluster_monitoring_enabled": 1, **VOLUME}, [{_READY: 1}], {}),
-    DatabaseCase("MatriarchInstanceMetricsAbsent", "warning", 15, {_READY: 1, "matriarch_cluster_monitoring_enabled": 1},
+    DatabaseCase("MatriarchInstanceMetricsAbsent", "warning", 15,
+                 {_READY: 1, "matriarch_cluster_monitoring_enabled": 1},
                  [{"matriarch_cluster_monitoring_enabled": 0, "up": 0}, {_READY: 0, **HIBERNATED}], {}),
     DatabaseCase("MatriarchMultiplePrimaries", "critical", 1,
                  {"pg_replication_is_replica": 0, 'pg_replication_is_replica{instance="orders-2"}': 0},
@@ -110,7 +111,8 @@ DATABASE_CASES = (
     DatabaseCase("MatriarchCheckpointsForced", "info", 45, {_FORCED: "0+0x39 6", _TIMED: 0},
                  [{_FORCED: "0+0x39 4"}, {_TIMED: "0+0x39 7"}]),
     *(_above("MatriarchWraparound", severity, 1, metric, limit, labels={}) for severity, metric, limit in (
-        ("warning", _XID, 3e8), ("warning", _MULTIXACT, 6e8), ("critical", _XID, 15e8), ("critical", _MULTIXACT, 15e8))),
+        ("warning", _XID, 3e8), ("warning", _MULTIXACT, 6e8),
+        ("critical", _XID, 15e8), ("critical", _MULTIXACT, 15e8))),
     _above("MatriarchSequenceExhaustion", "warning", 60, 'matriarch_sequence_used_ratio{sequence="id_seq"}', 0.75,
            labels={"sequence": "id_seq"}),
 
