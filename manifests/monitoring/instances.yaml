@@ -83,7 +83,7 @@ spec:
             (sum by (namespace, cluster, instance) (rate(matriarch_connection_failures_total[5m])) > 1
             or sum by (namespace, cluster, instance) (rate(matriarch_connection_failures_total[5m])) > 0.1
             and sum by (namespace, cluster, instance) (rate(matriarch_connection_failures_total[5m])) * 19
-            > sum by (namespace, cluster, instance) (rate(pg_stat_database_sessions[5m])))
+            > sum by (namespace, cluster, instance) (rate(pg_stat_database_sessions{datname!="postgres"}[5m])))
             and on (namespace, cluster, instance) pg_up == 1
           for: 5m
           labels: {severity: warning}

@@ -173,7 +173,7 @@ def test_another_reason_for_the_same_trouble_begins_no_new_time(engine: Engine) 
 def test_conditions_and_reasons_that_rules_name_do_exist() -> None:
     """The page has them all, which is tested beside the code that makes them."""
     page = (PROJECT / "docs/reference/conditions.md").read_text()
-    named = {found for rule in rules() for found in re.findall(r'(type|reason)!?="(\w+)"', rule.spec["expr"])}
+    named = {found for rule in rules() for found in re.findall(r'\b(type|reason)!?="(\w+)"', rule.spec["expr"])}
     assert ("type", "Available") in named
     for what, word in named:
         assert (f"\n| {word} |" if what == "type" else f"`{word}`") in page, word

@@ -22,10 +22,12 @@ from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.health import Health
 from matriarch.controller.metrics import backup as metrics_backup
 from matriarch.controller.metrics import cluster as metrics_cluster
-from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS
+from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS, Metrics
 from matriarch.controller.migration.status import migration_gauges
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.schedule import drill_status
+from matriarch.decide.cluster.hibernation import HIBERNATED
+from matriarch.decide.conditions import hibernation_conditions
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES
 from tests.monitoring.engine import Engine, Object, expect, fires, metric_names, rules, series
@@ -160,6 +162,20 @@ def test_a_cluster_of_which_nothing_is_known_raises_no_alert(engine: Engine) -> 
     given.append(series("matriarch_controller_active", {}, "1+0x90"))
     quiet = [expect(rule.alert, 90) for rule in rules()]
     engine.judge("nothing", [{"interval": "1m", "input_series": given, "alert_rule_test": quiet}])
+
+
+def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
+    stopped = hibernation_conditions(HIBERNATED, stopped=True)
+    resource = _shown(
+        "orders", {c.type: (c.status, c.reason) for c in stopped} | {"BackupHealthy": ("False", "NoBackup")}
+    )
+    resource["metadata"]["creationTimestamp"] = "1969-01-01T00:00:00Z"
+    resource["status"] |= {"readyInstances": 0, "instanceStatuses": []}
+    metrics = Metrics(seen={("prod", "orders"): metrics_cluster.cluster_gauges(resource)})
+    scrape = metrics.text({"matriarch_controller_active": 1}, {})
+    given = [series(name, labels, f"{float(value):.0f}+0x90") for name, labels, value in _samples(scrape)]
+    quiet = [expect(rule.alert, 90) for rule in rules()]
+    engine.judge("hibernated", [{"interval": "1m", "input_series": given, "alert_rule_test": quiet}])
 
 
 def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
