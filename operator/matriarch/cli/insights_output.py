@@ -32,8 +32,8 @@ async def with_printable_errors(work: Awaitable[T]) -> T:
 
 
 def show_text(text: str, notes: Sequence[str] = ()) -> None:
-    """Print `text`, replacing characters that the locale lacks, and then the notes on standard error."""
-    show(text.encode(sys.stdout.encoding, "replace").decode(sys.stdout.encoding))
+    """Print `text`, and then the notes on standard error."""
+    show(text)
     sys.stdout.flush()
     for line in notes:
         note(f"note: {printable(line)}")

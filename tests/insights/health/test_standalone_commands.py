@@ -118,7 +118,7 @@ def test_names_outside_the_locales_character_set(tmp_path):
     with contextlib.closing(apsw.Connection(str(tmp_path / "dev.db"))) as connection:
         connection.execute("CREATE TABLE Café (id)")
     ascii_locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
-    assert "Caf?" in matriarch("inspect", "tables", "--url", "file:dev.db", cwd=tmp_path, **ascii_locale)
+    assert "Caf\\xe9" in matriarch("inspect", "tables", "--url", "file:dev.db", cwd=tmp_path, **ascii_locale)
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from matriarch.cli.settings_import.settings import Object, Settings, bad_value, manifest, quoted
 from matriarch.common.errors import Refused
 from matriarch.repository.crypto import passphrase
-from matriarch.repository.crypto.keys import ENVIRONMENT, KEY_BYTES, Kek, key_warning
+from matriarch.repository.crypto.key_text import KEY_BYTES
+from matriarch.repository.crypto.keys import ENVIRONMENT, Kek, key_warning
 
 NAMES = frozenset(
     f"BACKUP_{name}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from typing import Any
-from urllib.parse import urlencode
 
 import asyncpg
 
@@ -13,12 +12,10 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.insights import Inspection, Topic
 from matriarch.engines.postgresql import server as postgresql
 from matriarch.insights.postgresql import inspections
-from matriarch.insights.postgresql.reader import ERRORS
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.source import Source
 from matriarch.insights.sqlite.source import SqliteSource
-from matriarch.migrations.statements import quote
 
 INSPECTION_TIME_LIMIT = 3600.0  # seconds
 
@@ -52,23 +49,5 @@ def postgresql_server(url: str) -> Server:
 
 
 async def _connect(target: postgresql.Server, database: str) -> asyncpg.Connection[Any]:
-    """Connect as the application does. The settings of `Server.connect` suit dumps, and forbid reading views."""
-    shared = {name: value for name, value in target.settings.items() if name in postgresql.ASYNCPG_SETTINGS}
-    if ":" in shared.get("host", ""):
-        shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
-    settings = {"application_name": "matriarch insights"}
-    if "options" in target.settings:
-        settings["options"] = target.settings["options"]
-    if target.schema and target.schema != "public":  # PgBouncer refuses the setting, and public is the default.
-        settings["search_path"] = quote(target.schema)
-    try:
-        return await asyncpg.connect(
-            f"postgresql:///?{urlencode(shared)}",
-            database=database,
-            password=target.password,
-            timeout=postgresql.CONNECT_TIMEOUT,
-            statement_cache_size=0,
-            server_settings=settings,
-        )
-    except (*ERRORS, ValueError) as error:
-        raise postgresql.explain_connect(error, target.address, database) from error
+    schema = None if target.schema == "public" else target.schema  # PgBouncer refuses a search path
+    return await target.connect_as_application(database, name="matriarch insights", schema=schema)

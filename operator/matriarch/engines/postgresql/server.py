@@ -169,12 +169,27 @@ class Server:
         return replace(self, settings={**self.settings, "hostaddr": address})
 
     async def connect(self, database: str | None = None, *, name: str = "matriarch") -> Session:
-        """Open a session. Raises Unavailable (SourceUnavailable) or Refused (CredentialsRefused, BadSpec)."""
+        """Open a session with the settings for dumps.
+
+        Raises Unavailable (SourceUnavailable) or Refused (CredentialsRefused, BadSpec).
+        """
+        options = {"options": self.session_options} if self.session_options else {}
+        settings = {**options, **_SESSION, **self.parameters, "application_name": name}
+        return await self._connect(database or self.database, settings, first_statement=_NO_VIEWS)
+
+    async def connect_as_application(self, database: str, *, name: str, schema: str | None) -> Session:
+        """Open a session with the URL's own options and `schema` as its search path. Raises as `connect` does."""
+        settings = {"application_name": name}
+        if "options" in self.settings:
+            settings["options"] = self.settings["options"]
+        if schema:
+            settings["search_path"] = '"' + schema.replace('"', '""') + '"'
+        return await self._connect(database, settings)
+
+    async def _connect(self, database: str | None, settings: dict[str, str], *, first_statement: str = "") -> Session:
         shared = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}
         if ":" in shared.get("host", ""):
             shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
-        database = database or self.database
-        options = {"options": self.session_options} if self.session_options else {}
         timeout = self.settings.get("connect_timeout", "")
         tls: dict[str, Any] = {}
         try:
@@ -191,10 +206,11 @@ class Server:
                 command_timeout=None,
                 statement_cache_size=0,
                 connection_class=Session,
-                server_settings={**options, **_SESSION, **self.parameters, "application_name": name},
+                server_settings=settings,
             )
             try:
-                await session.execute(_NO_VIEWS)
+                if first_statement:
+                    await session.execute(first_statement)
             except BaseException:  # Includes cancellation.
                 session.terminate()
                 raise

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import astuple, replace
 from datetime import datetime
 from typing import Any
-from urllib.parse import urlencode
 
 import asyncpg
 
@@ -15,12 +14,9 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.server import (
-    ASYNCPG_SETTINGS,
-    CONNECT_TIMEOUT,
     NoDatabase,
     Server,
     Session,
-    explain_connect,
 )
 from matriarch.migrations.drivers.base import LOCK_MODES, Column, Lock, StepError, Table, Timeouts, poll_lock
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
@@ -127,28 +123,7 @@ async def _create_database(server: Server, name: str) -> None:
 
 
 async def _connect(server: Server, database: str) -> Session:
-    """Connect without the settings of `Server.connect`, which suit dumps and would change what a migration does."""
-    shared = {name: value for name, value in server.settings.items() if name in ASYNCPG_SETTINGS}
-    if ":" in shared.get("host", ""):
-        shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
-    timeout = server.settings.get("connect_timeout", "")
-    settings = {"application_name": "matriarch migrate"}
-    if "options" in server.settings:
-        settings["options"] = server.settings["options"]
-    if server.schema:
-        settings["search_path"] = quote(server.schema)
-    try:
-        return await asyncpg.connect(
-            f"postgresql:///?{urlencode(shared)}",
-            database=database,
-            password=server.password,
-            timeout=max(CONNECT_TIMEOUT, int(timeout) if timeout.isdecimal() else 0),
-            statement_cache_size=0,
-            connection_class=Session,
-            server_settings=settings,
-        )
-    except (*_ERRORS, ValueError) as error:
-        raise explain_connect(error, server.address, database) from error
+    return await server.connect_as_application(database, name="matriarch migrate", schema=server.schema)
 
 
 class PostgresDatabase:
