@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from matriarch.cli.terminal import printable
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.typed_time import to_rfc3339
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
@@ -44,12 +44,15 @@ def level_named(word: str) -> str | None:
 
 
 def parse_entry(line: str, pod: str, container: str, previous: Entry | None) -> Entry:
-    """Parse a line that starts with the kubelet's timestamp. A continuation of `previous` gets its level."""
+    """Parse a line that starts with the kubelet's timestamp. A continuation of `previous` gets its level.
+
+    Raises Unavailable for a line without a timestamp, which is the kubelet's own error message.
+    """
     stamp, _, text = line.partition(" ")
     try:
         time = datetime.fromisoformat(stamp).astimezone(UTC)
-    except ValueError:  # a message of the kubelet itself
-        time, text = previous.time if previous else datetime.now(UTC), line
+    except ValueError:
+        raise Unavailable(line[:300]) from None
     text = text.removesuffix("\r")
     try:
         fields = json.loads(text) if text.startswith("{") else None

@@ -19,7 +19,7 @@ _MAX_TEXT = 2000  # characters
 
 _CREDENTIALS = (
     # Up to the last @, because people leave a password's special characters unescaped.
-    (re.compile(r"(://[^\s:/@]*:).*@"), rf"\1{HIDDEN}@"),
+    (re.compile(r"(://[^\s:/]*:).*@"), rf"\1{HIDDEN}@"),
     (re.compile(r"(://)[^\s:/@]+@"), rf"\1{HIDDEN}@"),
     (
         re.compile(
@@ -33,7 +33,7 @@ _CREDENTIALS = (
 # Everything after one of these is SQL, row data or a parameter's value.
 _QUOTATION = re.compile(
     r"(?:\b(?:DETAIL|CONTEXT|STATEMENT|QUERY|LINE \d+|Command was|Query was|statement):|\b(?:Key|row contains) (?=\()"
-    r"|\bchanged to |\binvalid (?:input|value)\b|\bat or near "
+    r"|\bchanged to |\binvalid (?:input|value)\b|\bat or near |\bit returned "
     r"|(?=\b(?:SELECT|INSERT INTO|UPDATE|DELETE FROM|MERGE INTO|CREATE|ALTER|DROP|COPY|VALUES) )"
     r"|(?i:(?=\b(?:select\s.*\sfrom|insert\s+into|update\s+\S+\s+set|delete\s+from)\s)))(?P<rest>.+)",
     re.DOTALL,

@@ -24,6 +24,7 @@ MAX_CONNECTIONS = 100
 WAIT_SECONDS = 30.0  # how long a new connection waits for a server
 RETRY_SECONDS = 0.5
 CHECK_SECONDS = 2.0  # how often open connections are compared with the current primary
+_REPLY_SECONDS = 10.0  # after this, a silent server is given up, so that its successor can be tried
 _CHUNK_BYTES = 32 << 10
 _POSTGRES_PORT = 5432
 # The code of the request that cancels a query. The server closes the connection without a reply.
@@ -161,7 +162,7 @@ async def _relay(client: _Client, stream: PortStream, pod: str) -> None:
 
     async def download() -> None:
         try:
-            data = await asyncio.wait_for(stream.receive(), WAIT_SECONDS)
+            data = await asyncio.wait_for(stream.receive(), _REPLY_SECONDS)
         except TimeoutError:
             data = b""
         if not data and client.greeting[4:8] != _CANCEL_CODE:

@@ -95,6 +95,13 @@ async def test_logs_are_merged_by_time(api: ApiServer, options: dict[str, object
         assert "".join(entry.message for entry in await reader.recent(await reader.containers(), tail)) == expected
 
 
+async def test_a_removed_previous_log_does_not_hide_the_current_one(api: ApiServer) -> None:
+    api.logs["orders-1/previous"] = ["unable to retrieve container logs for containerd://1"]
+    async with api.client() as kube:
+        reader = LogReader(kube, "default", "orders", pod="orders-1", since=None, level="debug")
+        assert [entry.message for entry in await reader.recent(await reader.containers(), 10)] == ["3", "5"]
+
+
 async def test_a_lost_node_does_not_hide_the_other_logs_and_long_lines_are_cut(api: ApiServer) -> None:
     api.statuses["orders-1/log"] = 500
     api.logs["orders-2"] = [line(1) + "x" * 5 * MAX_LINE_BYTES, line(2)]

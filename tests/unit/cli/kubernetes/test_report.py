@@ -41,6 +41,8 @@ def own(message: str, **fields: str) -> str:
         (postgres(f"x {SECRET}")[:-30], "redacted"),
         (own(f"cannot reach postgresql://app:p@ss/ {SECRET}@db:5432/app"), "db:5432"),
         (own(f"cannot reach https://{SECRET}@proxy/x?X-Amz-Signature={SECRET}"), "proxy"),
+        (own(f"cannot reach postgresql://app@server:{SECRET}@db/app"), "db/app"),
+        (own(f"the query paid failed: it returned {SECRET} instead of 1"), "paid"),
         (own(f"host=db password='a {SECRET}' user=app"), "user=app"),
         (own(f"failed: ALTER ROLE app PASSWORD $${SECRET}$$"), "failed"),
         (own(f"failed: update t set a = {SECRET}"), "failed"),
