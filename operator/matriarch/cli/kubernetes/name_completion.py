@@ -8,7 +8,7 @@ import threading
 
 import typer
 
-TIMEOUT = 3.0  # seconds, including imports and the credential plugin
+TIMEOUT = 5.0  # seconds, including imports and the credential plugin
 
 
 def complete_cluster(context: typer.Context, incomplete: str) -> list[str]:
