@@ -93,12 +93,12 @@ async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Objec
 
 
 def _readiness_label(obj: Object) -> str:
-    """Return READY, or STALLED or NOT READY with the reason."""
+    """Return READY or HIBERNATED, or STALLED or NOT READY with the reason."""
     ready = condition(obj, "Ready")
     if is_true(obj, "Stalled"):
         return f"STALLED ({condition(obj, 'Stalled').get('reason', '?')})"
     if ready.get("status") == "True":
-        return "READY"
+        return "HIBERNATED" if is_true(obj, "Hibernated") else "READY"
     return f"NOT READY ({ready.get('reason', 'Unknown')})"
 
 

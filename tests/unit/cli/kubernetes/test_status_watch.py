@@ -1,13 +1,15 @@
-"""`matriarch status --watch`."""
+"""`matriarch status`, and its --watch."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+from datetime import UTC, datetime
 
 import pytest
 
 from matriarch.cli.kubernetes import status_watch
+from matriarch.cli.kubernetes.cluster import render_status
 from matriarch.common.errors import Refused
 from tests.unit.cli.kubernetes.api_server import ApiServer, until
 
@@ -29,3 +31,9 @@ async def test_changes_are_printed_once_until_the_cluster_is_deleted(
     printed = capsys.readouterr()
     assert [json.loads(line)["status"]["primary"] for line in printed.out.splitlines()] == ["orders-1", "orders-2"]
     assert len(printed.err.splitlines()) == 1
+
+
+def test_a_hibernated_cluster_is_not_called_ready() -> None:
+    conditions = [{"type": kind, "status": "True"} for kind in ("Ready", "Hibernated")]
+    cluster = {"metadata": {"name": "orders", "namespace": "shop"}, "spec": {}, "status": {"conditions": conditions}}
+    assert {"READY", "HIBERNATED"} & set(render_status(cluster, datetime.now(UTC)).split()) == {"HIBERNATED"}
