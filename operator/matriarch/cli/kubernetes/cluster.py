@@ -15,6 +15,7 @@ from typing import Any, TypeVar, cast
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, table
+from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.decide.restore.pitr import Target
@@ -26,18 +27,6 @@ from matriarch.resources.names import RESTART
 T = TypeVar("T")
 API = "matriarch.dev/v1alpha1"
 POLL_SECONDS = 2.0  # seconds
-WRONG_WHEN_TRUE = frozenset(
-    {
-        "Advice",
-        "InstanceWarnings",
-        "PossibleLoss",
-        "ReplacedDataKept",
-        "Restoring",
-        "SyncDegraded",
-        "VolumePressure",
-    }
-)
-"""Conditions that indicate a problem when True. All others indicate one when False."""
 
 
 def call(
@@ -177,7 +166,7 @@ def render_status(obj: Object, now: datetime) -> str:
     if not is_true(obj, "Ready"):
         lines.append(f"why         {condition(obj, 'Ready').get('message', 'nothing is known yet')}")
     others = [c for c in state.get("conditions") or () if c["type"] not in ("Ready", "Reconciling", "Stalled")]
-    wrong = [c for c in others if c.get("status") == ("True" if c["type"] in WRONG_WHEN_TRUE else "False")]
+    wrong = [c for c in others if c.get("status") == ("True" if c["type"] in PROBLEM_WHEN_TRUE else "False")]
     lines += [f"warning     {c['type']}: {c.get('message', '')}" for c in wrong]
     return "\n".join(terminal.printable(line).rstrip() for line in lines)
 

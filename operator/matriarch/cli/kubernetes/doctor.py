@@ -11,8 +11,9 @@ from matriarch.cli.doctor.check import Area, Check, Problem
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
-from matriarch.cli.kubernetes.cluster import WRONG_WHEN_TRUE, call, condition, get_cluster, is_true
+from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, is_true
 from matriarch.cli.kubernetes.monitor import Monitor
+from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.migration.facts import Step
 from matriarch.kube.client import Kube, Object
@@ -57,7 +58,7 @@ def _faults(obj: Object) -> dict[str, Problem]:
     return {
         each["type"]: Problem(each.get("reason", ""), each.get("message") or each.get("reason", ""))
         for each in obj.get("status", {}).get("conditions") or ()
-        if each.get("status") == ("True" if each["type"] in {*WRONG_WHEN_TRUE, "Stalled", "Failed"} else "False")
+        if each.get("status") == ("True" if each["type"] in {*PROBLEM_WHEN_TRUE, "Failed"} else "False")
     }
 
 

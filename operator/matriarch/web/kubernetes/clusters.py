@@ -6,15 +6,11 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.kube.client import Object
 from matriarch.repository.records import status as status_of
 from matriarch.web import health, models
 
-PROBLEM_WHEN_TRUE = frozenset({
-    "Advice", "InstanceWarnings", "PossibleLoss", "ReplacedDataKept", "Restoring", "Stalled", "SyncDegraded",
-    "VolumePressure",
-})  # fmt: skip
-"""Conditions that indicate a problem when True. Reconciling never does, and all others do when False."""
 _UNITS = {"": 1} | {unit: 1000**n for n, unit in enumerate("kMGTPE", 1)}
 _UNITS |= {f"{unit}i": 1024**n for n, unit in enumerate("KMGTPE", 1)}
 

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from matriarch.cli.kubernetes.cluster import WRONG_WHEN_TRUE
 from matriarch.common.errors import Refused
 from matriarch.resources.names import SYNC
 from matriarch.web import health
@@ -57,10 +56,6 @@ def test_a_replica_that_is_not_ready_makes_replication_unhealthy() -> None:
     found = health.replication_health(overview)
     assert (found["healthy"], found["replicas"], found["readyReplicas"], len(found["problems"])) == (False, 3, 2, 1)
     assert overview["storage"]["volumeBytes"] == 3 << 29
-
-
-def test_the_command_line_marks_the_same_conditions() -> None:
-    assert clusters.PROBLEM_WHEN_TRUE - {"Stalled"} == WRONG_WHEN_TRUE
 
 
 @pytest.mark.parametrize(
