@@ -41,8 +41,14 @@ nav:
       - operations.md
       - customization.md
       - storage.md
-      - monitoring.md
       - security.md
+  - Observe:
+      - dashboard.md
+      - insights.md
+      - monitoring.md
+      - alerts.md
+      - rest-api.md
+      - serve.md
   - High availability:
       - failover.md
       - switchover.md
@@ -58,8 +64,6 @@ nav:
       - encryption.md
       - wal-archive.md
       - retention.md
-      - rest-api.md
-      - serve.md
   - Restore:
       - restore.md
       - restore-in-place.md
@@ -78,9 +82,6 @@ nav:
       - troubleshooting.md
       - inspect.md
       - emergencies.md
-      - alerts.md
-      - dashboard.md
-      - insights.md
   - Reference:
       - Resources: reference/api.md
       - Command line: reference/cli.md
