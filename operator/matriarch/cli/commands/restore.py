@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from matriarch.cli import modes, terminal
+from matriarch.cli.kubernetes.name_completion import complete_cluster
 from matriarch.cli.options import (
     BackupId,
     Databases,
@@ -34,7 +35,10 @@ if TYPE_CHECKING:
 def restore(
     context: typer.Context,
     name: Annotated[
-        str | None, typer.Argument(help="Name of a DatabaseCluster. Requires --from.", show_default=False)
+        str | None,
+        typer.Argument(
+            help="Name of a DatabaseCluster. Requires --from.", show_default=False, autocompletion=complete_cluster
+        ),
     ] = None,
     source: Annotated[
         str | None, typer.Option("--from", help="Name of a Backup resource, or any value of --backup.")
