@@ -2,7 +2,7 @@
 
     python -m dev.screenshots [--name KUBERNETES] [--output FOLDER] [--all]
 
-The run takes about six minutes. It installs the operator on a local Kubernetes, loads CodePal with two of its indexes
+The run takes about five minutes. It installs the operator on a local Kubernetes, loads CodePal with two of its indexes
 dropped, and runs a workload. It then takes two backups, one through the dashboard itself, and runs a drill.
 The namespace `codepal-prod` is replaced, and deleted at the end.
 """
@@ -34,7 +34,7 @@ NAMESPACE = "codepal-prod"
 BUCKET = "screenshots"
 LOAD_SECONDS = 180
 PAGES = ("overview", "findings", "queries", "backups", "migrations", "events")
-PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light"}
+PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light", "backups": "dark"}
 
 # Each statement has a weight, and takes the ID of a user or of a project.
 WORKLOAD = (
@@ -134,7 +134,7 @@ async def capture(page: Page, output: Path, *, everything: bool) -> None:
         await expect(page.locator("h1")).to_contain_text(name)
         await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
         await page.mouse.move(0, 0)
-        await page.set_viewport_size({"width": 1440, "height": 1170 if name in ("overview", "findings") else 620})
+        await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
         await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
         await page.screenshot(path=output / f"dashboard-{name}.png")
         say(f"saved dashboard-{name}.png")
@@ -147,7 +147,7 @@ async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> 
         clients = [tasks.create_task(run_client(uri)) for _ in range(6)]
         # The certificate is the one that the API generated for itself, for its Service's name.
         page = await browser.new_page(ignore_https_errors=True)
-        await page.goto(f"https://{address}/#/clusters/{NAMESPACE}/orders/overview?range=15m")
+        await page.goto(f"https://{address}/#/clusters/{NAMESPACE}/orders/overview")
         await page.get_by_label("Token").fill(create_token(orders.kubectl))
         await page.get_by_role("button", name="Sign in").click()
         await asyncio.to_thread(back_up_and_start_drill, orders.kubectl)

@@ -10,7 +10,6 @@ const clusterPath = (path, { namespace, name }, params) =>
   `/api/database/${path}${queryString({ namespace, cluster: name, ...params })}`;
 
 export const session = () => poll("/api/session", 60_000);
-export const fleet = (namespace) => poll(`/api/clusters${queryString({ namespace })}`, 1000);
 export const overview = (cluster) => poll(clusterPath("overview", cluster), 1000);
 export const permissions = (cluster) => poll(clusterPath("permissions", cluster), 60_000);
 export const metrics = (cluster, seconds) =>
@@ -22,6 +21,13 @@ export const recovery = (cluster) => poll(clusterPath("recovery", cluster), 5000
 export const migrations = (cluster) => poll(clusterPath("migrations/status", cluster), 5000);
 export const events = (cluster) => poll(clusterPath("events", cluster), 5000);
 export const operation = ({ watch }) => poll(watch, 1000);
+
+/** A large fleet is expensive to list, so it is polled less often. */
+export function fleet(namespace) {
+  const resource = poll(`/api/clusters${queryString({ namespace })}`, 1000);
+  resource.intervalMs = Math.max(1000, 3 * (resource.durationMs ?? 0));
+  return resource;
+}
 
 export const promote = (cluster, nodeId) => request(clusterPath("replication/promote", cluster), { nodeId });
 export const startBackupOrRestore = (cluster, body) => request(clusterPath("backup", cluster), body);

@@ -13,7 +13,7 @@ const DISCARDS_DATA = [403, 404]; // the previous data must not remain visible a
 const resources = new Map();
 const used = new Set();
 
-/** Return the resource at `path`: {data, error, updatedAt}. It has both data and an error if the data is stale. */
+/** Return the resource at `path`: {data, error, updatedAt, durationMs}. Stale data comes with an error. */
 export function poll(path, intervalMs) {
   if (!resources.has(path)) {
     resources.set(path, { path, intervalMs, data: null, error: null, updatedAt: null, failures: 0, notBefore: 0 });
@@ -60,6 +60,7 @@ async function load(resource) {
     Object.assign(resource, { error, failures: resource.failures + 1, notBefore: Date.now() + error.retryAfterMs });
     if (DISCARDS_DATA.includes(error.status)) resource.data = null;
   }
+  resource.durationMs = Date.now() - resource.loadingSince;
   resource.loadingSince = null;
   if (resources.get(resource.path) !== resource) return;
   if (resource.error?.status === 401) {

@@ -44,7 +44,8 @@ export function findingsPage({ cluster, params }) {
 
 function counts(findings) {
   return [...Map.groupBy(findings, ({ severity }) => severity)].map(
-    ([severity, group]) => `${format.number(group.length)} ${severity} · `,
+    ([severity, group]) =>
+      `${severity === "warning" ? format.plural(group.length, severity) : `${group.length} ${severity}`} · `,
   );
 }
 
