@@ -28,7 +28,7 @@ spec:
       selfHeal: true
     syncOptions:
       - CreateNamespace=true
-      # The CRDs are too large for the annotation that a client-side apply writes.
+      # A client-side apply would copy each large CRD into an annotation.
       - ServerSideApply=true
 ---
 apiVersion: argoproj.io/v1alpha1

@@ -228,6 +228,13 @@ async def test_a_loop_and_an_unbounded_query_are_named(pg: Postgres) -> None:
     assert (unbounded.query, unbounded.evidence["rowsPerCall"]) == ('SELECT id FROM "Session"', 15000)
 
 
+async def test_counts_that_are_similar_by_chance_are_no_warning(pg: Postgres) -> None:
+    await repeat(pg, 2, 'SELECT id FROM "User" LIMIT 100')
+    await repeat(pg, 228, 'SELECT name FROM "User" WHERE id = $1', "nobody")
+    report = await PostgresSource(pg.server()).report()
+    assert [finding.severity for finding in found(report, "n-plus-one")] == ["info"]
+
+
 async def test_pgbench_yields_no_warning_and_own_statements_are_left_out(pg: Postgres) -> None:
     pg.client("pgbench", "-U", "app", "-i", "-q", "app")
     source = PostgresSource(pg.server(user="postgres"))

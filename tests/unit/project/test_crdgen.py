@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Annotated, Any, ClassVar, Literal
 
@@ -137,11 +138,13 @@ def test_files_are_small_say_their_source_and_are_up_to_date(capsys: pytest.Capt
     made = files()
     assert {f"crds/matriarch.dev_{m.about.plural}.yaml" for m in KINDS} <= set(made)
     for name, text in made.items():
-        assert len(text.encode()) < 180_000, name  # `kubectl apply` keeps a copy, of 262,144 bytes at most
         if name not in COPIES:
             assert "Generated from " in text.splitlines()[0], name
         if name.startswith("crds/matriarch.dev_"):
-            assert yaml.safe_load(text)["kind"] == "CustomResourceDefinition"
+            crd = yaml.safe_load(text)
+            assert crd["kind"] == "CustomResourceDefinition"
+            # `kubectl apply` keeps a copy as compact JSON, which may have 262,144 bytes at most.
+            assert len(json.dumps(crd, separators=(",", ":"))) < 180_000, name
     assert main(["--check"]) == 0, capsys.readouterr().out
 
 

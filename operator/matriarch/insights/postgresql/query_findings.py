@@ -24,7 +24,7 @@ MANY_ROWS_CALLS = 5
 LOOP_CALLS = 100
 LOOP_LENGTH = 5
 LOOP_TOLERANCE = 0.2
-UNRELATED_LOOP_TOLERANCE = 0.01
+CLOSE_LOOP_TOLERANCE = 0.01  # a looser match can be a coincidence
 
 
 def query_findings(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKey]) -> list[Finding]:
@@ -100,15 +100,16 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
             deviation = abs(lookup.recent.calls / parent.recent.rows - 1)
             if parent is not lookup and deviation <= LOOP_TOLERANCE:
                 related = _are_related(parent, lookup, links)
-                if related or deviation <= UNRELATED_LOOP_TOLERANCE:
-                    matches.append((related, -deviation, parent))
+                close = deviation <= CLOSE_LOOP_TOLERANCE
+                if related or close:
+                    matches.append((related and close, -deviation, parent))
         if matches:
-            related, _, parent = max(matches, key=lambda match: match[:2])
+            certain, _, parent = max(matches, key=lambda match: match[:2])
             length = lookup.recent.calls / parent.recent.calls
             place = f" in {', '.join(sorted(map(str, lookup.plan.tables())))}" if lookup.plan else ""
             yield _finding(
                 "n-plus-one",
-                "warning" if related else "info",
+                "warning" if certain else "info",
                 lookup,
                 f"A lookup{place} runs {length:,.0f} times per call of query {parent.id}",
                 "Fetch all rows of the loop at once, with a join or `= ANY (...)` (in Prisma, `include` or `in`).",
