@@ -24,7 +24,6 @@ POD = {
     "status": {"podIP": "10.0.0.9", "containerStatuses": [{"name": "postgres", "state": {"running": {}}}]},
 }
 VIEW: Any = SimpleNamespace(
-    agent_credentials="door",
     blueprint=SimpleNamespace(defaults=SimpleNamespace(health_timeout_milliseconds=5000)),
     existing={Ref("Pod", "orders-1"): POD},
 )
@@ -45,6 +44,7 @@ class Lost:
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(concurrency, "USUAL_RESPONSE_TIME", 0.01)
+    monkeypatch.setattr("matriarch.controller.cluster.gather.status_credentials", lambda _: "credentials")
 
 
 def environment(agents: Any) -> Env:
