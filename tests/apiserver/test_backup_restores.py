@@ -87,7 +87,7 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     assert told.restore.manifest_sha256 == restore["status"]["checked"]["manifestSha256"]
     assert told.cluster.name == "orders"
     assert told.server is not None
-    assert (told.server.hosts, told.server.user) == (("again-rw",), "postgres")
+    assert (told.server.hosts, told.server.user) == ((f"again-rw.{world.namespace}.svc",), "postgres")
     assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is not None
     await world.look_backups("again")
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
