@@ -138,7 +138,7 @@ def test_files_are_small_say_their_source_and_are_up_to_date(capsys: pytest.Capt
     made = files()
     assert {f"crds/matriarch.dev_{m.about.plural}.yaml" for m in KINDS} <= set(made)
     for name, text in made.items():
-        if name not in COPIES:
+        if name not in COPIES and not name.endswith(".json"):  # JSON has no comments
             assert "Generated from " in text.splitlines()[0], name
         if name.startswith("crds/matriarch.dev_"):
             crd = yaml.safe_load(text)
