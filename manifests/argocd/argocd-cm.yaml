@@ -49,30 +49,30 @@ data:
       return found[type] ~= nil and found[type].status == "True"
     end
 
-    local function said(type)
+    local function message_of(type)
       return found[type] ~= nil and found[type].message or ""
     end
 
     if holds("Stalled") then
-      return { status = "Degraded", message = said("Stalled") }
+      return { status = "Degraded", message = message_of("Stalled") }
     end
     if holds("Failed") then
-      return { status = "Degraded", message = said("Failed") }
+      return { status = "Degraded", message = message_of("Failed") }
     end
     if holds("Reconciling") then
-      return { status = "Progressing", message = said("Reconciling") }
+      return { status = "Progressing", message = message_of("Reconciling") }
     end
     if holds("Hibernated") then
-      return { status = "Suspended", message = said("Ready") }
+      return { status = "Suspended", message = message_of("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
-      return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
+      return { status = "Suspended", message = message_of(holds("Paused") and "Paused" or "Suspended") }
     end
     if holds("Ready") then
-      table.insert(notes, 1, said("Ready"))
+      table.insert(notes, 1, message_of("Ready"))
       return { status = "Healthy", message = table.concat(notes, " ") }
     end
-    health.message = said("Ready")
+    health.message = message_of("Ready")
     return health
   resource.customizations.health.matriarch.dev_Backup: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
@@ -122,30 +122,30 @@ data:
       return found[type] ~= nil and found[type].status == "True"
     end
 
-    local function said(type)
+    local function message_of(type)
       return found[type] ~= nil and found[type].message or ""
     end
 
     if holds("Stalled") then
-      return { status = "Degraded", message = said("Stalled") }
+      return { status = "Degraded", message = message_of("Stalled") }
     end
     if holds("Failed") then
-      return { status = "Degraded", message = said("Failed") }
+      return { status = "Degraded", message = message_of("Failed") }
     end
     if holds("Reconciling") then
-      return { status = "Progressing", message = said("Reconciling") }
+      return { status = "Progressing", message = message_of("Reconciling") }
     end
     if holds("Hibernated") then
-      return { status = "Suspended", message = said("Ready") }
+      return { status = "Suspended", message = message_of("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
-      return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
+      return { status = "Suspended", message = message_of(holds("Paused") and "Paused" or "Suspended") }
     end
     if holds("Ready") then
-      table.insert(notes, 1, said("Ready"))
+      table.insert(notes, 1, message_of("Ready"))
       return { status = "Healthy", message = table.concat(notes, " ") }
     end
-    health.message = said("Ready")
+    health.message = message_of("Ready")
     return health
   resource.customizations.health.matriarch.dev_BackupSchedule: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
@@ -195,30 +195,30 @@ data:
       return found[type] ~= nil and found[type].status == "True"
     end
 
-    local function said(type)
+    local function message_of(type)
       return found[type] ~= nil and found[type].message or ""
     end
 
     if holds("Stalled") then
-      return { status = "Degraded", message = said("Stalled") }
+      return { status = "Degraded", message = message_of("Stalled") }
     end
     if holds("Failed") then
-      return { status = "Degraded", message = said("Failed") }
+      return { status = "Degraded", message = message_of("Failed") }
     end
     if holds("Reconciling") then
-      return { status = "Progressing", message = said("Reconciling") }
+      return { status = "Progressing", message = message_of("Reconciling") }
     end
     if holds("Hibernated") then
-      return { status = "Suspended", message = said("Ready") }
+      return { status = "Suspended", message = message_of("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
-      return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
+      return { status = "Suspended", message = message_of(holds("Paused") and "Paused" or "Suspended") }
     end
     if holds("Ready") then
-      table.insert(notes, 1, said("Ready"))
+      table.insert(notes, 1, message_of("Ready"))
       return { status = "Healthy", message = table.concat(notes, " ") }
     end
-    health.message = said("Ready")
+    health.message = message_of("Ready")
     return health
   resource.customizations.health.matriarch.dev_Restore: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
@@ -268,30 +268,30 @@ data:
       return found[type] ~= nil and found[type].status == "True"
     end
 
-    local function said(type)
+    local function message_of(type)
       return found[type] ~= nil and found[type].message or ""
     end
 
     if holds("Stalled") then
-      return { status = "Degraded", message = said("Stalled") }
+      return { status = "Degraded", message = message_of("Stalled") }
     end
     if holds("Failed") then
-      return { status = "Degraded", message = said("Failed") }
+      return { status = "Degraded", message = message_of("Failed") }
     end
     if holds("Reconciling") then
-      return { status = "Progressing", message = said("Reconciling") }
+      return { status = "Progressing", message = message_of("Reconciling") }
     end
     if holds("Hibernated") then
-      return { status = "Suspended", message = said("Ready") }
+      return { status = "Suspended", message = message_of("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
-      return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
+      return { status = "Suspended", message = message_of(holds("Paused") and "Paused" or "Suspended") }
     end
     if holds("Ready") then
-      table.insert(notes, 1, said("Ready"))
+      table.insert(notes, 1, message_of("Ready"))
       return { status = "Healthy", message = table.concat(notes, " ") }
     end
-    health.message = said("Ready")
+    health.message = message_of("Ready")
     return health
   resource.customizations.health.matriarch.dev_Migration: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
@@ -341,28 +341,28 @@ data:
       return found[type] ~= nil and found[type].status == "True"
     end
 
-    local function said(type)
+    local function message_of(type)
       return found[type] ~= nil and found[type].message or ""
     end
 
     if holds("Stalled") then
-      return { status = "Degraded", message = said("Stalled") }
+      return { status = "Degraded", message = message_of("Stalled") }
     end
     if holds("Failed") then
-      return { status = "Degraded", message = said("Failed") }
+      return { status = "Degraded", message = message_of("Failed") }
     end
     if holds("Reconciling") then
-      return { status = "Progressing", message = said("Reconciling") }
+      return { status = "Progressing", message = message_of("Reconciling") }
     end
     if holds("Hibernated") then
-      return { status = "Suspended", message = said("Ready") }
+      return { status = "Suspended", message = message_of("Ready") }
     end
     if holds("Paused") or holds("Suspended") then
-      return { status = "Suspended", message = said(holds("Paused") and "Paused" or "Suspended") }
+      return { status = "Suspended", message = message_of(holds("Paused") and "Paused" or "Suspended") }
     end
     if holds("Ready") then
-      table.insert(notes, 1, said("Ready"))
+      table.insert(notes, 1, message_of("Ready"))
       return { status = "Healthy", message = table.concat(notes, " ") }
     end
-    health.message = said("Ready")
+    health.message = message_of("Ready")
     return health

@@ -92,7 +92,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # the cluster's backup health may have changed
     again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
     if context.hibernates:
-        again.append(CLUSTER_LOOK.total_seconds())  # no event tells the schedule that the cluster wakes
+        again.append(CLUSTER_LOOK.total_seconds())  # a waking cluster triggers no event for its schedule
     if retains or (retention.run is not None and retention.run.state == "active"):
         again.append(RETENTION_LOOK)
     return min(again, default=None)
