@@ -27,7 +27,6 @@ from matriarch.engines.postgresql.basebackup.file_map import VERSION, Directory,
 from matriarch.engines.postgresql.basebackup.objects import ObjectWriter, Sealing
 from matriarch.engines.postgresql.dump import directory_objects as members
 from matriarch.engines.postgresql.wal_archive import objects
-from matriarch.engines.postgresql.wal_archive import segment as wal_segment
 from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
 from matriarch.repository import manifest, names, ownership
@@ -300,9 +299,7 @@ def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain:
 
 def segment(name: WalName) -> bytes:
     """A segment that passes for one, of little content."""
-    head = struct.pack(
-        "=HHIQI4xQII", wal_segment.MAGIC, 2, name.timeline, name.start, 0, SYSTEM, SEGMENT_SIZE, PAGE_SIZE
-    )
+    head = struct.pack("=HHIQI4xQII", 0xD116, 2, name.timeline, name.start, 0, SYSTEM, SEGMENT_SIZE, PAGE_SIZE)
     noise = hashlib.shake_128(name.text.encode()).digest(70_000)
     return head + noise + bytes(SEGMENT_SIZE - len(head) - len(noise))
 

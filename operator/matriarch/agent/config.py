@@ -17,6 +17,7 @@ from matriarch.postgres.config.locale import ClusterLocale
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.monitoring import CustomQuery
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
+from matriarch.postgres.version import MAJOR_VERSIONS, VERSIONS, MajorVersion, major_version
 
 CONFIG_KEY = "cluster.json"
 
@@ -202,6 +203,7 @@ class ClusterConfig:
     locale: ClusterLocale = field(default_factory=ClusterLocale)
     monitoring: bool = False
     metric_queries: tuple[CustomQuery, ...] = ()
+    version: MajorVersion = MAJOR_VERSIONS[0]
 
     @property
     def desired_quorum(self) -> DesiredQuorum:
@@ -243,8 +245,9 @@ class ClusterConfig:
                 locale=from_document(ClusterLocale, doc.get("locale") or {}),
                 monitoring=bool(monitoring.get("enabled")),
                 metric_queries=tuple(from_document(CustomQuery, query) for query in monitoring.get("queries") or ()),
+                version=major_version(doc.get("version") or VERSIONS[0]),
             )
-        except (KeyError, TypeError, AttributeError) as e:
+        except (KeyError, TypeError, AttributeError, Refused) as e:
             raise ValueError(f"cannot parse the cluster configuration: {e!r}") from e
 
     @classmethod

@@ -35,6 +35,7 @@ def adopt_config(instance: Instance, manifest: Mapping[str, Any]) -> None:
         instance.wake_loop()
     if config != instance.config:
         instance.config = config
+        instance.server.handle.spec_version = config.version
         instance.files.keep_config(doc)
         instance.wake_loop()
 

@@ -333,6 +333,7 @@ def _load_local_copies(instance: Instance) -> None:
     if config is not None:
         with contextlib.suppress(ValueError):
             instance.config = ClusterConfig.parse(config)
+            instance.server.handle.spec_version = instance.config.version
 
 
 async def amain() -> int:

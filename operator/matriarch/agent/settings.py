@@ -28,7 +28,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
     """Return the settings for the next start or reload. `names` is the `synchronous_standby_names` for a start."""
     config = instance.config
     assert config is not None
-    libraries = _libraries(instance.server.paths.bin.parent / "lib")
+    libraries = _libraries(instance.server.handle.library_dir)
     preload, missing = split_by_presence(config.preload, libraries)
     preload += split_by_presence([JSON_LOG], libraries)[0]
     instance.report.warnings.pop("libraries", None)

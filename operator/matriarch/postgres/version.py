@@ -1,17 +1,61 @@
-"""Parse PostgreSQL versions, and decide which ones the agent may run. Pure."""
+"""The PostgreSQL major versions that this release runs, and parsers for version numbers. Pure."""
 
 from __future__ import annotations
 
+import importlib
 import re
 from dataclasses import dataclass
+from pathlib import Path
 
 from matriarch.common.errors import Refused
 
-# Before the minor releases of 8 May 2025, a commit could be acknowledged without its standbys just after a start, until
-# the checkpointer had read synchronous_standby_names (pgsql-hackers, April 2025, fixed by M. Paquier). The agent relies
-# on that setting from the first start, so an older release can lose an acknowledged write.
-FIRST_SAFE_MINOR = {17: 5, 16: 9, 15: 13, 14: 18}
-OLDEST_MAJOR = 17  # needed for pg_logical_emit_message(…, flush), allow_alter_system and the builtin locale provider
+
+@dataclass(frozen=True, slots=True)
+class MajorVersion:
+    """What differs between the PostgreSQL major versions that this release runs."""
+
+    number: int
+    wal_magic: int  # XLOG_PAGE_MAGIC
+    # Before the minor releases of 8 May 2025, a commit could be acknowledged without its standbys just after a start,
+    # until the checkpointer had read synchronous_standby_names (pgsql-hackers, April 2025, fixed by M. Paquier). The
+    # agent relies on that setting from the first start, so an older release can lose an acknowledged write.
+    first_safe_minor: int
+    extensions: frozenset[str]  # what Matriarch's image has for this version in addition to contrib
+
+    def __str__(self) -> str:
+        return str(self.number)
+
+    @property
+    def bin_dir(self) -> Path:
+        return Path(f"/usr/lib/postgresql/{self.number}/bin")
+
+    @property
+    def missing_extensions(self) -> frozenset[str]:
+        """The extensions that Matriarch's image has for another version but not for this one."""
+        return frozenset().union(*(other.extensions for other in MAJOR_VERSIONS)) - self.extensions
+
+    @property
+    def catalogue(self) -> str:
+        """The rows of the generated parameter catalogue, which `config.catalogue` parses. Loaded on first use."""
+        return str(importlib.import_module(f"matriarch.postgres.config.catalogue_{self.number}").PARAMETERS)
+
+
+# Versions before 17 lack pg_logical_emit_message(…, flush), allow_alter_system and the builtin locale provider.
+MAJOR_VERSIONS = (
+    MajorVersion(
+        number=17,
+        wal_magic=0xD116,
+        first_safe_minor=5,
+        extensions=frozenset(
+            {"age", "hypopg", "pg_cron", "pg_partman", "pg_qualstats", "pgaudit", "pglogical", "timescaledb", "vector"}
+        ),
+    ),
+    MajorVersion(number=18, wal_magic=0xD118, first_safe_minor=0, extensions=frozenset({"vector"})),
+)
+"""Oldest first. The image of a version also holds the programs of the versions before it."""
+
+VERSIONS = tuple(str(major) for major in MAJOR_VERSIONS)
+"""The values of `spec.version`."""
 
 _TEXT = re.compile(r"(\d+)\.(\d+)")
 
@@ -42,11 +86,22 @@ def from_number(number: int) -> Version:
     return Version(number // 10_000, number % 10_000)
 
 
+def major_version(version: str | int) -> MajorVersion:
+    """Return the record of a major version such as `"18"`. Raise Refused if this release does not run it."""
+    for major in MAJOR_VERSIONS:
+        if str(major) == str(version):
+            return major
+    msg = f"version {version} is not supported: this release runs {' and '.join(VERSIONS)}"
+    raise Refused(msg, reason="UnknownVersion")
+
+
 def check_version(version: Version) -> None:
-    """Raise Refused for a release that cannot uphold the guarantee of quorum replication."""
-    floor = FIRST_SAFE_MINOR.get(version.major, 0)
-    if version.major < OLDEST_MAJOR or version.minor < floor:
-        first = Version(max(version.major, OLDEST_MAJOR), FIRST_SAFE_MINOR.get(max(version.major, OLDEST_MAJOR), 0))
+    """Raise Refused for a release that is not supported or cannot uphold the guarantee of quorum replication."""
+    if version.major < MAJOR_VERSIONS[0].number:
+        msg = f"PostgreSQL {version} is an unsupported major version; use an image with {' or '.join(VERSIONS)}"
+        raise Refused(msg, reason="PostgresTooOld")
+    first = Version(version.major, major_version(version.major).first_safe_minor)
+    if version < first:
         msg = (
             f"PostgreSQL {version} may acknowledge commits that no standby holds right after a start; "
             f"use an image with {first} or newer"

@@ -11,7 +11,7 @@ from matriarch.agent.config import CONFIG_KEY
 from matriarch.agent.state import ConfigRead
 from matriarch.common.errors import Unavailable
 from tests.unit.agent.test_client_access import DOCUMENT
-from tests.unit.support.agent_fakes import FakeInstance
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 
 def manifest(version: int, **more: Any) -> dict[str, Any]:
@@ -29,6 +29,7 @@ class World:
         self.instance: Any = FakeInstance(
             config=None,
             config_read=ConfigRead(fresh=False, version=""),
+            server=FakeServer(),
             env=SimpleNamespace(namespace="prod", cluster="orders"),
             files=SimpleNamespace(keep_config=lambda _: None),
             is_holder=True,

@@ -95,5 +95,6 @@ def test_releases_that_may_lose_writes_are_refused(version: str, *, good: bool) 
     if good:
         check_version(parse_version(version))
     else:
-        with pytest.raises(Refused, match=r"17\.5 or newer"):
+        with pytest.raises(Refused) as refusal:
             check_version(parse_version(version))
+        assert refusal.value.reason == "PostgresTooOld"

@@ -159,8 +159,8 @@ class Cloning:
         # Page checksums are not verified, because one bad page on the source would fail every clone after the whole
         # transfer. The manifest verifies the transfer, and physical backups verify the pages.
         copy = [
-            self._handle.tool("pg_basebackup"), f"--pgdata={new}", f"--dbname={conninfo}", "--wal-method=stream",
-            "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
+            self._handle.tool("pg_basebackup", for_new_data=True), f"--pgdata={new}", f"--dbname={conninfo}",
+            "--wal-method=stream", "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
             f"--label=clone of {self._handle.identity.instance}",
         ]  # fmt: skip
         # Stream through the member's own slot. That advances it to the end of the clone's WAL, instead of leaving it
@@ -174,7 +174,7 @@ class Cloning:
         if done.status != 0:
             msg = f"{source.instance} could not be cloned: {done.error_line}"
             raise Unavailable(msg)
-        verify = [self._handle.tool("pg_verifybackup"), "--progress", str(new)]
+        verify = [self._handle.tool("pg_verifybackup", for_new_data=True), "--progress", str(new)]
         done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress))
         if done.status != 0:
             msg = f"the clone of {source.instance} is damaged: {done.error_line}"

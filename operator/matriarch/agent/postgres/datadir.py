@@ -38,6 +38,7 @@ class DataDirectory:
 
         If a postmaster has outlived the previous agent, adopt it and change nothing else.
         """
+        await files.in_thread(DISK, self._handle.read_data_version)
         if await files.in_thread(DISK, self._find_postmaster):
             return
         await self.kill_orphaned_tools()
@@ -51,6 +52,7 @@ class DataDirectory:
         new = self.sibling("new")
         await self.kill_orphaned_tools()
         await files.in_thread(timeout, files.remove_tree, new)
+        self._handle.data_version = None
         initdb = [self._handle.tool("initdb"), "-D", str(new), *_INITDB, *locale.initdb_options()]
         done = await tools.run(initdb, timeout=timeout)
         if done.status == 0 and locale.is_builtin:
@@ -68,6 +70,7 @@ class DataDirectory:
 
     async def control_data(self, *, timeout: float = 10.0) -> ControlData | None:
         """Return the control file's content, or None without a data directory. Raise Corrupt if it is unreadable."""
+        await files.in_thread(DISK, self._handle.read_data_version)
         if not await files.in_thread(DISK, (self._handle.paths.pgdata / "global" / "pg_control").exists):
             if await files.in_thread(DISK, self._handle.paths.pgdata.exists):
                 msg = f"{self._handle.paths.pgdata} has no control file: it is damaged and must be cloned or restored"
@@ -91,10 +94,12 @@ class DataDirectory:
     def _required_limits(self) -> dict[str, int]:
         slots = [p for p in (self._handle.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
         # This file has a 4-byte magic number, 16 bytes per replication origin and a 4-byte checksum. Each subscription
-        # has an origin, and `max_replication_slots` limits origins too.
+        # has an origin. Before PostgreSQL 18, `max_replication_slots` limits origins too.
         origins = self._handle.paths.pgdata / "pg_logical" / "replorigin_checkpoint"
         subscriptions = (origins.stat().st_size - 8) // 16 if origins.exists() else 0
+        origin_limit = {"max_active_replication_origins": subscriptions} if self._handle.version.number >= 18 else {}
         return {
+            **origin_limit,
             "max_replication_slots": max(len(slots), subscriptions),
             "max_prepared_transactions": len(list((self._handle.paths.pgdata / "pg_twophase").glob("*"))),
         }

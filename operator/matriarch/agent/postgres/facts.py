@@ -20,7 +20,7 @@ class Paths:
     volume: Path = Path("/var/lib/matriarch")
     run: Path = Path("/run/matriarch")
     secret: Path = Path("/etc/matriarch/tls")  # the mounted Secret: tls.crt, tls.key and ca.crt
-    bin: Path = Path("/usr/lib/postgresql/17/bin")
+    bin: Path | None = None  # PostgreSQL's programs; by default, those of the data's major version
     source: Path = Path("/etc/matriarch/source")  # replica clusters: credentials for the source server
     source_store: Path = Path("/etc/matriarch/source-store")  # replica clusters: credentials for the source's archive
     source_key: Path = Path("/etc/matriarch/source-key")

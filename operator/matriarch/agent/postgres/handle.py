@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 from matriarch.agent.postgres import files, processes, tls_files
 from matriarch.agent.postgres.session import Sessions
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config.settings import STREAM_FILE, ServerSettings, StreamSettings, parse_stream, render_stream
+from matriarch.postgres.version import MAJOR_VERSIONS, VERSIONS, MajorVersion, major_version
 
 if TYPE_CHECKING:
     from matriarch.agent.postgres.facts import Identity, Paths
@@ -48,6 +49,25 @@ class ServerHandle:
         self.process: processes.Process | None = None
         self.is_primary = False  # whether the running server was started as a primary or promoted
         self.timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
+        self.spec_version = MAJOR_VERSIONS[0]  # the major version of new data directories
+        self.data_version: MajorVersion | None = None  # from PG_VERSION, as last read
+
+    @property
+    def version(self) -> MajorVersion:
+        """The major version of the data directory, or that of the spec if there is none."""
+        return self.data_version or self.spec_version
+
+    @property
+    def library_dir(self) -> Path:
+        return (self.paths.bin or self.version.bin_dir).parent / "lib"
+
+    def read_data_version(self) -> None:
+        """Update `data_version`. This reads the volume, so call it in a thread."""
+        try:
+            text = (self.paths.pgdata / "PG_VERSION").read_text(errors="replace").strip()
+        except FileNotFoundError:
+            text = ""
+        self.data_version = major_version(text) if text in VERSIONS else None
 
     @property
     def pg_wal(self) -> Path:
@@ -74,8 +94,13 @@ class ServerHandle:
         """Close the agent's own sessions and leave the server running."""
         await self.sessions.close()
 
-    def tool(self, name: str) -> str:
-        return str(self.paths.bin / name)
+    def tool(self, name: str, *, for_new_data: bool = False) -> str:
+        """Return the path of a PostgreSQL program. Raise Refused if the image lacks the major version."""
+        version = self.spec_version if for_new_data else self.version
+        if self.paths.bin is None and not version.bin_dir.is_dir():
+            msg = f"this image has no PostgreSQL {version} in {version.bin_dir}; use an image for that version"
+            raise Refused(msg, reason="UnsupportedVersion")
+        return str((self.paths.bin or version.bin_dir) / name)
 
     def require_running(self, what: str) -> int:
         pid = self.postmaster()

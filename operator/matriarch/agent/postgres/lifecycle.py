@@ -58,7 +58,7 @@ class Lifecycle:
         self._handle = handle
         self._datadir = datadir
         self._logical = logical
-        self._version_checked = False
+        self._checked_program = ""
         # Cached result of `gate_holds_clients()`, and the postmaster that it applies to.
         self._gate_library_loaded: tuple[processes.Process | None, bool] | None = None
 
@@ -244,11 +244,10 @@ class Lifecycle:
             left.unlink(missing_ok=True)
 
     async def _check_version(self, timeout: float) -> None:
-        if not self._version_checked:
-            check_version(
-                parse_version((await tools.run([self._handle.tool("postgres"), "--version"], timeout=timeout)).out)
-            )
-            self._version_checked = True
+        await files.in_thread(DISK, self._handle.read_data_version)
+        if (program := self._handle.tool("postgres")) != self._checked_program:
+            check_version(parse_version((await tools.run([program, "--version"], timeout=timeout)).out))
+            self._checked_program = program
 
     async def _minimum_limits(self, control: ControlData | None) -> dict[str, int]:
         """Return the minimum values of the limits that the next start needs.

@@ -36,7 +36,6 @@ async def changed_parameters(instance: Instance) -> tuple[str, ...]:
     before = instance.settings.last_good or str((kept or {}).get(_STARTED_WITH) or "")
     if not before:
         return ()
-    from matriarch.postgres.config.catalogue import VERSIONS  # the list of all parameters is rarely needed
-    from matriarch.postgres.config.parameters import needs_restart
+    from matriarch.postgres.config.parameters import needs_restart  # the list of all parameters is rarely needed
 
-    return needs_restart(differing(before, now), VERSIONS[-1])
+    return needs_restart(differing(before, now), str(instance.server.handle.version))

@@ -16,9 +16,7 @@ from matriarch.api.cluster.sqlite import IS_SQLITE, SQLITE_SPEC
 from matriarch.api.cluster.topology_rules import TOPOLOGY_OBJECT, TOPOLOGY_SPEC
 from matriarch.api.model import Metadata, Rule
 from matriarch.postgres.config.reserved_parameters import OWNED, refusal
-
-VERSIONS = ("17",)
-"""Major versions of PostgreSQL that this release runs."""
+from matriarch.postgres.version import VERSIONS
 
 NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
 
@@ -71,7 +69,7 @@ class ClusterFields(Protocol):
     def spec(self) -> SpecFields: ...
 
 
-_KNOWN_VERSIONS = f'this release runs {", ".join(VERSIONS)}. Set version: "{VERSIONS[-1]}"'
+_KNOWN_VERSIONS = f'this release runs {" and ".join(VERSIONS)}. Set version: "{VERSIONS[0]}"'
 
 
 def _version(spec: SpecFields) -> str | None:

@@ -117,7 +117,7 @@ class DatabaseClusterSpec(Model):
     engine: Literal["postgresql", "sqlite"] | None = None
     """Defaults to `postgresql`. `sqlite` keeps one file on a volume that the application shares. Immutable."""
     version: Annotated[str, *int_or_string(16)] | None = None
-    """Required for PostgreSQL: the major version, `"17"`. The operator's image sets the minor version."""
+    """Required for PostgreSQL: the major version, `"17"` or `"18"`. The image sets the minor version."""
     instances: Annotated[int, Field(ge=1, le=9)] | None = None
     """Required for PostgreSQL: one primary and `instances` - 1 replicas."""
     primary: InstanceName | None = None

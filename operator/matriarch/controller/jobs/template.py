@@ -129,14 +129,14 @@ def identity(context: BackupContext) -> repository_spec.ClusterIdentity:
 def image(env: Env, cluster: DatabaseCluster | None, version: str | None = None) -> str:
     """Return the PostgreSQL image: the one in the cluster's spec, or else the operator's for the major version.
 
-    SQLite uses the image of the newest version.
+    SQLite uses the image of the oldest version, which every installation has.
 
     Raises Refused if the operator has no image for that version.
     """
     if cluster is not None and cluster.spec.image:
         return cluster.spec.image
     images = env.settings.postgres_images
-    wanted = (cluster.spec.version if cluster is not None else version) or max(images, key=int)
+    wanted = (cluster.spec.version if cluster is not None else version) or min(images, key=int)
     if wanted not in images:
         known = ", ".join(sorted(images))
         raise Refused(f"This operator runs PostgreSQL {known}, not {wanted}.", reason="UnsupportedVersion")

@@ -14,11 +14,8 @@ from functools import cache
 from types import MappingProxyType
 from typing import Literal
 
-from matriarch.common.errors import Refused
 from matriarch.postgres.config import catalogue_17
-
-VERSIONS = ("17",)
-"""The major versions that have a catalogue."""
+from matriarch.postgres.version import major_version
 
 _MEMORY = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 _TIME = {
@@ -113,11 +110,7 @@ class Parameter:
 
 def catalogue(version: str) -> Mapping[str, Parameter]:
     """Return all parameters of a major version, keyed by lowercase name. Raise Refused for an unknown version."""
-    if version not in VERSIONS:
-        raise Refused(
-            f"version {version} is not supported: this release runs {', '.join(VERSIONS)}", reason="UnknownVersion"
-        )
-    return _read(catalogue_17.PARAMETERS)
+    return _read(major_version(version).catalogue)
 
 
 @cache

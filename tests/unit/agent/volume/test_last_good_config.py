@@ -47,7 +47,7 @@ async def test_what_a_failed_start_is_put_down_to(
     if before is not None:
         files.write_settings({"started_with": main(**before)})
     instance: Any = FakeInstance(
-        server=FakeServer(started_with=main(**now)), files=files, settings=SettingsState(last_good=None)
+        server=FakeServer(version="17", started_with=main(**now)), files=files, settings=SettingsState(last_good=None)
     )
     assert await last_good_config.changed_parameters(instance) == names
     last_good_config.record_good_start(instance)  # it took connections after all
@@ -78,7 +78,7 @@ class Standby:
             leases=SimpleNamespace(renewal_seen=0),
             routing=SimpleNamespace(routes_to=lambda *_: True),
             volume=VolumeState(space=Space()),
-            server=FakeServer(started_with=main(huge_pages="on"), startup_process=lambda: ("", 0.0)),
+            server=FakeServer(version="17", started_with=main(huge_pages="on"), startup_process=lambda: ("", 0.0)),
             files=MemberFiles(folder / "member"),
             env=SimpleNamespace(instance="orders-2", node="n"),
             kube=None,

@@ -13,8 +13,9 @@ from matriarch.engines.postgresql.wal_archive.names import WalName
 from matriarch.engines.postgresql.wal_archive.report import ArchiveReason
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
 from matriarch.postgres.timeline import parse_history
+from matriarch.postgres.version import MAJOR_VERSIONS
 
-MAGIC = 0xD116  # XLOG_PAGE_MAGIC of PostgreSQL 17
+_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS)
 TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
 
 # magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
@@ -53,8 +54,8 @@ def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:
     if len(data) != SEGMENT_SIZE:
         raise _bad(name, f"it has {len(data)} bytes instead of {SEGMENT_SIZE}")
     magic, info, timeline, address, _, found, segment_size, page_size = _HEADER.unpack_from(data)
-    if magic != MAGIC or not info & _LONG:
-        raise _bad(name, f"it does not begin with a PostgreSQL 17 WAL header (magic {magic:#06x}, info {info:#06x})")
+    if magic not in _MAGICS or not info & _LONG:
+        raise _bad(name, f"it does not begin with a known WAL header (magic {magic:#06x}, info {info:#06x})")
     if found != system:
         raise _bad(name, f"it was written by database system {found}, but this is system {system}")
     if address != name.start:
