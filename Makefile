@@ -37,9 +37,9 @@ lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt agai
 		$$compile requirements/cli.txt pyproject.toml && \
 		$$compile requirements/dev.txt --extra dev pyproject.toml
 
-images: ## build the images postgres and operator
+images: ## build the images postgres, postgres-18 and operator
 	@dev/setup.sh $(if $(filter existing kind,$(CLUSTER)),,packages) venv
-	@$(PYTHON_ENV) -m dev.images build
+	@$(PYTHON_ENV) -m dev.images build all
 
 cluster: setup ## a local Kubernetes of three nodes (or the one that is up)
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"

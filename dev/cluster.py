@@ -97,6 +97,15 @@ class Ground:
             seed.ensure(images.dependencies(), [image.archive for image in built.values()])
         return names
 
+    def load_postgres(self, version: str) -> str:
+        """Build the image of a PostgreSQL major version, bring it to every node, and return its name there."""
+        return self.load(images.build(images.postgres_recipe(version)))
+
+    def postgres_name(self, version: str) -> str:
+        """Return the name that `load_postgres` would return, without building the image."""
+        name = images.image_name(images.postgres_recipe(version))
+        return name if self.nodes or self.kind == "kind" else _in_registry(name)
+
     def load(self, image: images.Image) -> str:
         """Bring an image to every node; the name that it has there."""
         if self.nodes:
@@ -121,14 +130,18 @@ class Ground:
         return gcs.ensure(STATE / f"gcs-{self.name}", address=_address_for_pods(self.kind), port=7071)
 
 
-def _push(image: images.Image) -> str:
+def _in_registry(name: str) -> str:
     registry = os.environ.get("IMAGE_REGISTRY")
     if not registry:
         raise DevError(
             "with CLUSTER=existing the nodes must get the images from a registry; "
             "set IMAGE_REGISTRY to one that you are logged in to, such as registry.example.com/team"
         )
-    target = f"{registry.rstrip('/')}/{image.name.removeprefix('localhost/')}"
+    return f"{registry.rstrip('/')}/{name.removeprefix('localhost/')}"
+
+
+def _push(image: images.Image) -> str:
+    target = _in_registry(image.name)
     if images.engine() == "docker":
         run("docker", "tag", image.name, target)
         run("docker", "push", target, timeout=1800)

@@ -7,10 +7,12 @@ caller compiles as on every other machine.
 from __future__ import annotations
 
 import hashlib
+import os
 import platform
 import shutil
 import subprocess
-from collections.abc import Mapping
+import tempfile
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -58,24 +60,51 @@ def fetch(ready: Ready, folder: Path) -> None:
     """Puts the files into `folder`. Raises DevError, in one sentence, where they are not to be had."""
     work = folder / "conda"  # its cache of packages too: nobody needs that again
     where = work / "env"
-    words = ["micromamba", "create", "--yes", "--quiet", "--root-prefix", str(work), "--prefix", str(where)]
-    words += ["--channel", "conda-forge"]
-    words += ["--override-channels", "--no-deps", *ready.packages]
     try:
-        done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT, check=False
-        )
-        if done.returncode:
-            raise DevError(f"micromamba: {(done.stderr or done.stdout).strip()[-300:]}")
+        _create(ready.packages, work, where)
         for name, wanted in ready.files.items():
-            with (where / "bin" / name).open("rb") as file:
-                got = hashlib.file_digest(file, "sha256").hexdigest()
-            if got != wanted:
-                raise DevError(f"{name} from conda-forge has SHA-256 {got}, and {wanted} is known")
+            _check_digest(where / "bin" / name, wanted)
             (where / "bin" / name).rename(folder / name)
-    except subprocess.TimeoutExpired:
-        raise DevError(f"conda-forge did not answer within {LIMIT:.0f} s") from None
     except OSError as e:
         raise DevError(f"conda-forge's packages are not as expected: {e}") from e
     finally:
         shutil.rmtree(work, ignore_errors=True)
+
+
+def unpack(package_list: Path, folder: Path, *, prefix: str) -> None:
+    """Install the listed packages into `folder`, for use at the path `prefix` of an image. Raises DevError.
+
+    Each line of `package_list` is `name=version=build SHA-256`. Dependencies are not added.
+    """
+    if not at_hand():
+        raise DevError(f"the image {package_list.parent.name} needs micromamba on Linux for x86-64 to build")
+    pins = dict(line.split() for line in package_list.read_text().splitlines() if line and not line.startswith("#"))
+    with tempfile.TemporaryDirectory(prefix="matriarch-conda-") as work:
+        _create(pins, Path(work), folder, "--relocate-prefix", prefix, "--always-copy")
+        for package, wanted in pins.items():
+            downloaded = next(Path(work).rglob(f"{package.replace('=', '-')}.conda"), None)
+            if downloaded is None:
+                raise DevError(f"micromamba did not download {package}, so its SHA-256 cannot be checked")
+            _check_digest(downloaded, wanted)
+    shutil.rmtree(folder / "conda-meta")  # It names temporary paths, which would defeat the builder's layer cache.
+
+
+def _create(packages: Iterable[str], root: Path, where: Path, *options: str) -> None:
+    words = ["micromamba", "create", "--yes", "--quiet", "--root-prefix", str(root), "--prefix", str(where)]
+    words += ["--channel", "conda-forge", "--override-channels", "--no-deps", *options, *packages]
+    environment = {**os.environ, "CONDA_PKGS_DIRS": str(root / "pkgs")}
+    try:
+        done = subprocess.run(
+            words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT, check=False, env=environment
+        )
+    except subprocess.TimeoutExpired:
+        raise DevError(f"conda-forge did not answer within {LIMIT:.0f} s") from None
+    if done.returncode:
+        raise DevError(f"micromamba: {(done.stderr or done.stdout).strip()[-300:]}")
+
+
+def _check_digest(path: Path, wanted: str) -> None:
+    with path.open("rb") as file:
+        got = hashlib.file_digest(file, "sha256").hexdigest()
+    if got != wanted:
+        raise DevError(f"{path.name} from conda-forge has SHA-256 {got}, and {wanted} is known")

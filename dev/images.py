@@ -1,6 +1,7 @@
 """Builds the images `localhost/matriarch/{postgres,operator}` and keeps them as archives that nodes can import.
 
     python -m dev.images build            build what is missing; prints names and archives as JSON
+    python -m dev.images build postgres-18   an image that is built only when it is named
     python -m dev.images build --env      the same as lines for a shell
     python -m dev.images names            what the names would be, without building
 
@@ -21,10 +22,10 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from dev import base
+from dev import base, conda
 from dev.host import CACHE, PROJECT, DevError, lock, run, say, succeeds
 from dev.hostconfig import write_secrets
 
@@ -35,10 +36,18 @@ KEPT = 4  # archives of each image that stay in the cache
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """One image: the folder of its Containerfile, its lock, the package that is copied in last; all below `root`."""
+    """One image: the folder of its Containerfile, its lock, the package that is copied in last; all below `root`.
+
+    An image with a `parent` adds a PostgreSQL version from conda-forge to the runtime of that image, and has its lock.
+    """
 
     name: str
     root: Path
+    parent_name: str = ""
+
+    @property
+    def parent(self) -> Recipe | None:
+        return Recipe(self.parent_name, self.root) if self.parent_name else None
 
     @property
     def folder(self) -> Path:
@@ -51,7 +60,7 @@ class Recipe:
 
     @property
     def requirements(self) -> Path:
-        return self.root / "requirements" / f"{self.name}.txt"
+        return self.root / "requirements" / f"{self.parent_name or self.name}.txt"
 
     @property
     def package(self) -> Path:
@@ -62,10 +71,12 @@ class Recipe:
 
         The copy holds exactly what the Containerfile may copy, so that nothing else of the tree can reach an image.
         """
-        copy = Recipe(self.name, root)
+        copy = replace(self, root=root)
         copy.requirements.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(self.requirements, copy.requirements)
         shutil.copytree(self.folder, copy.folder)
+        if self.parent and copy.parent:
+            shutil.copytree(self.parent.folder, copy.parent.folder)
         shutil.copytree(self.package, copy.package, ignore=shutil.ignore_patterns("__pycache__"))
         return copy
 
@@ -79,6 +90,14 @@ class Image:
 
 
 RECIPES = {name: Recipe(name, PROJECT) for name in ("postgres", "operator")}
+"""The images that every installation needs."""
+ON_DEMAND = {"postgres-18": Recipe("postgres-18", PROJECT, parent_name="postgres")}
+"""The images that are built only for the tests and users that ask for them."""
+
+
+def postgres_recipe(version: str) -> Recipe:
+    """Return the recipe of the image for a PostgreSQL major version."""
+    return RECIPES["postgres"] if version == "17" else ON_DEMAND[f"postgres-{version}"]
 
 
 def digest(parts: Iterable[tuple[str, bytes]]) -> str:
@@ -94,6 +113,7 @@ def _runtime_parts(recipe: Recipe, base_id: str) -> list[tuple[str, bytes]]:
     files = {"requirements": recipe.requirements}
     files |= {path.name: path for path in recipe.folder.iterdir() if path.is_file()}
     files |= {path.name: path for path in recipe.package.rglob("*.c")}  # compiled into the runtime stage
+    base_id = runtime_tag(recipe.parent, base_id) if recipe.parent else base_id
     return [("base", base_id.encode()), *((name, path.read_bytes()) for name, path in files.items())]
 
 
@@ -162,14 +182,18 @@ def _exists(name: str) -> bool:
     )
 
 
-def _build(containerfile: Path, context: Path, target: str, name: str, log_name: str, *, on_runtime: str = "") -> None:
+def _build(
+    containerfile: Path, context: Path, target: str, name: str, log_name: str, *, on_runtime: str = "", parent: str = ""
+) -> None:
     """Build one stage of a Containerfile. `on_runtime` names an existing image of its `runtime` stage."""
     if engine() == "docker":
         words = ["docker", "build"]
     else:
         # Unlike BuildKit, buildah runs one stage at a time by default, and needs seconds to find each cached layer.
         words = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
-        words += ["--build-arg", f"RUNTIME={on_runtime}"] if on_runtime else []
+    if on_runtime and (parent or engine() != "docker"):
+        words += ["--build-arg", f"RUNTIME={on_runtime}"]
+    words += ["--build-arg", f"PARENT={parent}"] if parent else []
     words += ["--network", "host", "--target", target, "--build-arg", f"BASE={_make_base()}", "--tag", name]
     log = _folder(CACHE / "logs") / f"image-{log_name}-{target}.log"
     with tempfile.TemporaryDirectory(prefix="matriarch-secrets-") as folder, log.open("w") as f:
@@ -210,9 +234,17 @@ def _runtime(copy: Recipe) -> str:
     name = f"localhost/matriarch/{copy.name}-runtime:{runtime_tag(copy, base_image())}"
     with lock(CACHE / f"build-{copy.name}.lock"):
         if not _exists(name):
+            parent = _parent(copy)
             say(f"building {name}")
-            _build(copy.containerfile, copy.root, "runtime", name, copy.name)
+            if parent:
+                prefix = f"/usr/lib/postgresql/{copy.name.rpartition('-')[2]}"
+                conda.unpack(copy.folder / "conda-packages.txt", copy.root / "conda", prefix=prefix)
+            _build(copy.containerfile, copy.root, "runtime", name, copy.name, parent=parent)
     return name
+
+
+def _parent(copy: Recipe) -> str:
+    return _runtime(copy.parent) if copy.parent else ""
 
 
 def image_name(recipe: Recipe) -> str:
@@ -227,11 +259,19 @@ def build(recipe: Recipe) -> Image:
         with contextlib.suppress(FileNotFoundError):
             os.utime(image.archive)  # the newest are kept
             return image
-        runtime_name = _runtime(copy)
+        runtime_name, parent = _runtime(copy), _parent(copy)
         with lock(CACHE / f"build-{copy.name}.lock"):
             if not _exists(image.name):
                 say(f"building {image.name}")
-                _build(copy.containerfile, copy.root, "image", image.name, copy.name, on_runtime=runtime_name)
+                _build(
+                    copy.containerfile,
+                    copy.root,
+                    "image",
+                    image.name,
+                    copy.name,
+                    on_runtime=runtime_name,
+                    parent=parent,
+                )
             export(image)
             _prune(copy, keep=image)
     return image
@@ -281,19 +321,24 @@ def _prune(recipe: Recipe, keep: Image) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     verbs = parser.add_subparsers(dest="verb", required=True)
+    recipes = RECIPES | ON_DEMAND
     for verb in ("build", "names"):
         sub = verbs.add_parser(verb)
-        sub.add_argument("image", nargs="*", choices=[*RECIPES, []], help="default: all")
+        sub.add_argument("image", nargs="*", choices=[*recipes, "all", []], help="default: postgres and operator")
         sub.add_argument("--env", action="store_true", help="lines for a shell instead of JSON")
     args = parser.parse_args()
     chosen = args.image or list(RECIPES)
+    if "all" in chosen:
+        chosen = list(recipes if conda.at_hand() else RECIPES)
+        if not conda.at_hand():
+            say(f"leaving out {', '.join(ON_DEMAND)}, which needs micromamba on Linux for x86-64")
     try:
-        images = {n: build(RECIPES[n]) if args.verb == "build" else archived(image_name(RECIPES[n])) for n in chosen}
+        images = {n: build(recipes[n]) if args.verb == "build" else archived(image_name(recipes[n])) for n in chosen}
     except DevError as e:
         sys.exit(f"images: {e}")
     if args.env:
         for name, image in images.items():
-            print(f"MATRIARCH_{name.upper()}_IMAGE={image.name}")
+            print(f"MATRIARCH_{name.upper().replace('-', '_')}_IMAGE={image.name}")
     else:
         print(json.dumps({n: {"name": i.name, "archive": str(i.archive)} for n, i in images.items()}, indent=2))
 

@@ -54,7 +54,8 @@ class Helm:
 def values(images: Mapping[str, str]) -> dict[str, Any]:
     """The chart's values for images that lie on the nodes, by the names that `Ground.load_images` gives."""
     repository, _, tag = images["operator"].rpartition(":")
-    return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": {"17": images["postgres"]}}}
+    postgres = {"17": images["postgres"]} | ({"18": images["postgres-18"]} if "postgres-18" in images else {})
+    return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": postgres}}
 
 
 def active_operator(kubectl: Kubectl, namespace: str = NAMESPACE) -> str:
@@ -69,10 +70,13 @@ def main() -> None:
     """The present sources' images, on the nodes or in the registry, and the chart with their names."""
     parser = argparse.ArgumentParser(prog="python -m dev.install", description=(main.__doc__ or "").strip())
     parser.add_argument("--name", default=os.environ.get("NAME") or "dev", help="the local Kubernetes (default: dev)")
+    parser.add_argument("--postgres-18", action="store_true", help="also build and load the image of PostgreSQL 18")
     args = parser.parse_args()
     try:
         ground = cluster.up(args.name)
         images = ground.load_images()
+        if args.postgres_18:
+            images["postgres-18"] = ground.load_postgres("18")
         say(f"helm upgrade --install {RELEASE} helm/matriarch --namespace {NAMESPACE}")
         Helm(ground.kubeconfig).install(values(images))
     except DevError as e:

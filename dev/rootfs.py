@@ -2,6 +2,7 @@
 
     python -m dev.rootfs                      prints its folder, made when it is not there
     python -m dev.rootfs run [--data DIR] -- postgres --version
+    python -m dev.rootfs --version 18 run -- pg_upgrade --version
 
 It holds PostgreSQL, its tools and the agent's Python dependencies; the project's package is mounted over it from the
 working tree, so that a change of the code needs no build. See `dev/enter.py` for what a program inside sees.
@@ -21,6 +22,7 @@ from pathlib import Path
 
 from dev import enter, images
 from dev.host import CACHE, PROJECT, DevError, lock, need_linux_root, run, say, succeeds
+from matriarch.postgres.version import VERSIONS
 
 UID = GID = 999
 FOLDER = CACHE / "rootfs"
@@ -40,6 +42,7 @@ class Rootfs:
 
     path: Path
     package: Path = field(default=PROJECT / "operator" / "matriarch")
+    version: str = "17"  # the PostgreSQL major version that is on PATH
 
     def command(
         self,
@@ -82,7 +85,7 @@ class Rootfs:
             binds=mounts,
             read_only={**fixed, **{inside: str(outside) for inside, outside in (read_only or {}).items()}},
             scratch=scratch,
-            env={**ENV, **(env or {})},
+            env={**ENV, "PATH": ENV["PATH"].replace("/17/", f"/{self.version}/"), **(env or {})},
         )
         return [sys.executable, "-I", enter.__file__, json.dumps(asdict(spec)), *argv]
 
@@ -117,10 +120,10 @@ def inner_pid(outer: int) -> int:
     return int(children[0])
 
 
-def ensure() -> Rootfs:
-    """The root file system of the present Containerfile and lock; built and exported when it is not there."""
+def ensure(version: str = "17") -> Rootfs:
+    """Return the root file system of the image for a major version, building it if needed. That of 18 also has 17."""
     need_linux_root("running the postgres image's root file system")
-    recipe = images.RECIPES["postgres"]
+    recipe = images.postgres_recipe(version)
     path = FOLDER / images.runtime_tag(recipe, images.base_image())
     if not path.exists():
         name = images.runtime(recipe)
@@ -128,7 +131,7 @@ def ensure() -> Rootfs:
             if not path.exists():
                 say(f"exporting {name} to {path}")
                 _export(name, path)
-    rootfs = Rootfs(path)
+    rootfs = Rootfs(path, version=version)
     rootfs.compile()
     return rootfs
 
@@ -173,6 +176,7 @@ def _export(image: str, path: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--version", choices=VERSIONS, default="17", help="the PostgreSQL major version")
     verbs = parser.add_subparsers(dest="verb")
     runner = verbs.add_parser("run", help="run a program inside")
     runner.add_argument("--data", type=Path, help="folder that becomes /var/lib/matriarch")
@@ -180,7 +184,7 @@ def main() -> None:
     runner.add_argument("program", nargs=argparse.REMAINDER)
     args = parser.parse_args()
     try:
-        rootfs = ensure()
+        rootfs = ensure(args.version)
     except DevError as e:
         sys.exit(f"rootfs: {e}")
     if args.verb != "run":

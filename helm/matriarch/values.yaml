@@ -11,10 +11,11 @@ image:
 imagePullSecrets: []
 
 postgres:
-  # The image for each PostgreSQL major version. Default: localhost/matriarch/postgres, tagged with the chart's
-  # appVersion.
+  # The image for each PostgreSQL major version. Default: localhost/matriarch/postgres for 17 and
+  # localhost/matriarch/postgres-18 for 18 (x86-64 only), tagged with the chart's appVersion.
   images:
     "17": ""
+    "18": ""
 
 litestream:
   # The image from which SQLite clusters with spec.backup.shipping copy Litestream 0.5.18 or later. It needs `cp`, so

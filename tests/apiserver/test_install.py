@@ -157,6 +157,7 @@ def test_values_reach_the_objects() -> None:
     objects = _by_name(
         _template(
             f"--set=image.repository=example.com/op,image.digest={digest},postgres.images.17=example.com/pg:17",
+            "--set=postgres.images.18=example.com/pg:18",
             "--set=replicas=1,crds.enabled=false,serviceAccount.create=false,serviceAccount.name=mine",
             "--set=imagePullSecrets[0].name=registry",
             release="other",
@@ -167,7 +168,7 @@ def test_values_reach_the_objects() -> None:
     pod = objects["Deployment", NAMESPACE, "other-matriarch"]["spec"]["template"]["spec"]
     assert pod["containers"][0]["image"] == f"example.com/op@{digest}"
     env = {e["name"]: e.get("value") for e in pod["containers"][0]["env"]}
-    assert json.loads(env["MATRIARCH_POSTGRES_IMAGES"]) == {"17": "example.com/pg:17"}
+    assert json.loads(env["MATRIARCH_POSTGRES_IMAGES"]) == {"17": "example.com/pg:17", "18": "example.com/pg:18"}
     assert (pod["serviceAccountName"], pod["imagePullSecrets"]) == ("mine", [{"name": "registry"}])
 
 

@@ -58,8 +58,22 @@ def lawful(ground: cluster.Ground, orders: Cluster, artifacts: Path) -> Iterator
 
 
 @pytest.fixture(scope="session")
-def operator(ground: cluster.Ground, kubectl: Kubectl) -> Operator:
+def operator(ground: cluster.Ground, kubectl: Kubectl, name_of_18: str) -> Operator:
     """The operator of the present sources, installed by its chart."""
     with lock(STATE / f"install-{NAME}.lock"):  # of tests side by side each process comes here
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+        install.Helm(ground.kubeconfig).install(install.values(ground.load_images() | {"postgres-18": name_of_18}))
     return Operator(kubectl)
+
+
+@pytest.fixture(scope="session")
+def name_of_18(ground: cluster.Ground) -> str:
+    """The name under which the operator knows the image of PostgreSQL 18. Only `postgres_18` builds that image."""
+    return ground.postgres_name("18")
+
+
+@pytest.fixture(scope="session")
+def postgres_18(ground: cluster.Ground, operator: Operator, name_of_18: str) -> str:
+    """Put the image of PostgreSQL 18 on every node, so that clusters can have `version: "18"`. Return its name."""
+    with lock(STATE / f"install-{NAME}.lock"):
+        assert ground.load_postgres("18") == name_of_18, "the sources changed after the operator was installed"
+    return name_of_18

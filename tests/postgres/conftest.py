@@ -9,14 +9,14 @@ import pytest
 
 from dev import rootfs
 from dev.host import DevError
-from tests.postgres.pgbox import Box, make_box
+from tests.postgres.pgbox import POSTGRES_VERSION, Box, make_box
 
 
 @pytest.fixture(scope="session")
 def pg_rootfs() -> rootfs.Rootfs:
     """The postgres image's root file system, with the package of the working tree in it."""
     try:
-        return rootfs.ensure()
+        return rootfs.ensure(POSTGRES_VERSION)
     except DevError as e:
         pytest.fail(f"no PostgreSQL to test with: {e}", pytrace=False)
 

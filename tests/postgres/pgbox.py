@@ -36,6 +36,8 @@ from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream, application_name, slot_name
 
 PROGRAMS = {"pgbouncer": "/usr/sbin/pgbouncer"}
+POSTGRES_VERSION = os.environ.get("TEST_POSTGRES", "17")
+"""The major version that the tests run. `TEST_POSTGRES=18` repeats them on PostgreSQL 18."""
 TOOLS = (
     "initdb", "postgres", "pg_controldata", "pg_basebackup", "pg_verifybackup", "pg_rewind", "pg_waldump",
     "pg_receivewal", "pg_recvlogical", "psql", "pg_dump",
@@ -274,13 +276,13 @@ class Authority:
         )
 
 
-def make_box(rootfs: Path, template: Path) -> Box:
+def make_box(rootfs: Path, template: Path, version: str = POSTGRES_VERSION) -> Box:
     """A new place under /tmp, which must be a disk: sockets need short paths, and fsync must mean something."""
     root = Path(tempfile.mkdtemp(prefix="pgbox", dir="/tmp"))
     root.chmod(0o755)
     bin_folder = root / "bin"
     bin_folder.mkdir()
-    for tool, program in {**{t: f"/usr/lib/postgresql/17/bin/{t}" for t in TOOLS}, **PROGRAMS}.items():
+    for tool, program in {**{t: f"/usr/lib/postgresql/{version}/bin/{t}" for t in TOOLS}, **PROGRAMS}.items():
         file = bin_folder / tool
         file.write_text(_ENTER.format(python=sys.executable, root=str(rootfs), program=program))
         file.chmod(file.stat().st_mode | stat.S_IXUSR)

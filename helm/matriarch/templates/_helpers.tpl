@@ -65,8 +65,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* A JSON object with sorted keys that maps each major version to its image. */}}
 {{- define "matriarch.postgresImages" -}}
 {{- $images := dict }}
-{{- $fallback := printf "localhost/matriarch/postgres:%s" .Chart.AppVersion }}
 {{- range $version, $image := .Values.postgres.images }}
+{{- $suffix := ternary "" (printf "-%s" $version) (eq $version "17") }}
+{{- $fallback := printf "localhost/matriarch/postgres%s:%s" $suffix $.Chart.AppVersion }}
 {{- $_ := set $images $version (default $fallback $image) }}
 {{- end }}
 {{- toJson $images }}

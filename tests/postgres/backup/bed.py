@@ -36,7 +36,7 @@ from matriarch.repository.spec import ClusterIdentity, LocalStore, S3Store
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
-from tests.postgres.pgbox import _ENTER
+from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION
 
 T = TypeVar("T")
 
@@ -48,11 +48,11 @@ KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 
 
-def install_tools(rootfs: Path, folder: Path) -> None:
+def install_tools(rootfs: Path, folder: Path, version: str = POSTGRES_VERSION) -> None:
     """Wrappers that run the image's programs in its root file system, as in a pod."""
     for tool in TOOLS:
         file = folder / tool
-        program = f"/usr/lib/postgresql/17/bin/{tool}"
+        program = f"/usr/lib/postgresql/{version}/bin/{tool}"
         file.write_text(_ENTER.format(python=sys.executable, root=str(rootfs), program=program))
         file.chmod(file.stat().st_mode | stat.S_IXUSR)
 

@@ -48,6 +48,7 @@ from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, job_environment, s3_spec
 from tests.postgres.backup.physbed import physical_restore, started
+from tests.postgres.pgbox import POSTGRES_VERSION
 
 KEPT = 6  # complete backups that stay; older ones are deleted as retention would
 EVERY = 20  # kills between two restores of everything for real
@@ -278,7 +279,7 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
     with tempfile.TemporaryDirectory(prefix="k", dir="/tmp", ignore_cleanup_errors=True) as short:
         place = Path(short)
         (place / "bin").mkdir()
-        install_tools(rootfs.ensure().path, place / "bin")
+        install_tools(rootfs.ensure(POSTGRES_VERSION).path, place / "bin")
         os.environ["PATH"] = f"{place / 'bin'}:{os.environ['PATH']}"
         with s3_server.temporary(folder / "s3") as s3server:
             with contextlib.suppress(Exception):  # there from an earlier run

@@ -22,7 +22,7 @@ from matriarch.postgres.standby_names import UNSATISFIABLE
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.backup.test_physical_cli import matriarch
 from tests.postgres.backup.test_stand_alone import decrypt
-from tests.postgres.pgbox import _ENTER, Box
+from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION, Box
 
 SOMEBODY = 4321
 APART = {
@@ -42,7 +42,7 @@ def tools_of_somebody(pg_rootfs: Rootfs, tools: Path, tmp_path: Path, monkeypatc
     """`postgres` as a user whom the image, and so the agent's rules, do not know."""
     file = tmp_path / "bin" / "postgres"
     file.parent.mkdir()
-    program = "/usr/lib/postgresql/17/bin/postgres"
+    program = f"/usr/lib/postgresql/{POSTGRES_VERSION}/bin/postgres"
     enter = _ENTER.format(python=sys.executable, root=str(pg_rootfs.path), program=program)
     file.write_text(enter.replace('f"999 ', f'f"{SOMEBODY} '))
     file.chmod(file.stat().st_mode | stat.S_IXUSR)

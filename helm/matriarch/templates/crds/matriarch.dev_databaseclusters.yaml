@@ -228,7 +228,7 @@ spec:
                     in ['sharded', 'cluster']) == (has(oldSelf.replication) && has(oldSelf.replication.mode) && oldSelf.replication.mode
                     in ['sharded', 'cluster'])
                 - fieldPath: .version
-                  message: 'Required value for PostgreSQL: this release runs 17. Set version: "17"'
+                  message: 'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17"'
                   rule: (has(self.engine) && self.engine == 'sqlite') || has(self.version)
                 - fieldPath: .instances
                   message: 'Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover'
@@ -237,10 +237,10 @@ spec:
                   message: 'engine cannot change: create a new cluster and migrate the data'
                   rule: '(has(self.engine) ? self.engine : ''postgresql'') == (has(oldSelf.engine) ? oldSelf.engine : ''postgresql'')'
                 - fieldPath: .version
-                  message: 'version is not supported: this release runs 17. Set version: "17"'
-                  messageExpression: '''version '' + string(self.version) + '' is not supported: this release runs 17. Set
-                    version: "17"'''
-                  rule: '!has(self.version) || string(self.version) in [''17'']'
+                  message: 'version is not supported: this release runs 17 and 18. Set version: "17"'
+                  messageExpression: '''version '' + string(self.version) + '' is not supported: this release runs 17 and
+                    18. Set version: "17"'''
+                  rule: '!has(self.version) || string(self.version) in [''17'', ''18'']'
                 - fieldPath: .replication.sync.number
                   message: 'sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number
                     or raise instances'
@@ -671,7 +671,7 @@ spec:
                     - sqlite
                   type: string
                 version:
-                  description: 'Required for PostgreSQL: the major version, `"17"`. The operator''s image sets the minor version.'
+                  description: 'Required for PostgreSQL: the major version, `"17"` or `"18"`. The image sets the minor version.'
                   maxLength: 16
                   x-kubernetes-int-or-string: true
                 instances:
