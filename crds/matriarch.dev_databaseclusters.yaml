@@ -115,6 +115,10 @@ spec:
                   message: 'replication.reads does not apply to engine sqlite, because a SQLite database is one file on one
                     volume: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.reads))'
+                - fieldPath: .replication.replicaClusterWalHours
+                  message: 'replication.replicaClusterWalHours does not apply to engine sqlite, because a SQLite database
+                    is one file on one volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.replication) && has(self.replication.replicaClusterWalHours))'
                 - fieldPath: .scheduling.spread
                   message: 'scheduling.spread does not apply to engine sqlite, because a SQLite database is one file on one
                     volume: remove it'
@@ -908,6 +912,12 @@ spec:
                             minLength: 3
                             pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?-[1-9]$
                             type: string
+                    replicaClusterWalHours:
+                      description: How long this cluster keeps WAL for a disconnected replica cluster, using at most a fifth
+                        of the volume. Defaults to 0, which keeps only `wal_keep_size`.
+                      maximum: 8760
+                      minimum: 0
+                      type: integer
                     healthCheck:
                       description: How often the controller polls each instance. Failover does not depend on it.
                       type: object

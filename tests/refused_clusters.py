@@ -27,6 +27,7 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".replication.delayed": {"replication": {"delayed": []}},
     ".replication.cascading": {"replication": {"cascading": []}},
     ".replication.reads": {"replication": {"reads": "strict"}},
+    ".replication.replicaClusterWalHours": {"replication": {"replicaClusterWalHours": 24}},
     ".scheduling.spread": {"scheduling": {"spread": []}},
     ".parameters": {"parameters": {"work_mem": "4MB"}},
     ".pgHba": {"pgHba": ["hostssl all all 10.0.0.0/8 reject"]},

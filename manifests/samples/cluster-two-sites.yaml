@@ -20,8 +20,8 @@ spec:
     - name: rw
       type: LoadBalancer
       loadBalancerSourceRanges: [10.0.0.0/8]
-  parameters:
-    wal_keep_size: 4GB # covers an outage of the link between the sites
+  replication:
+    replicaClusterWalHours: 24 # covers an outage of the other site, within a fifth of the volume
   storage:
     size: 50Gi
 ---
@@ -32,4 +32,4 @@ metadata:
   name: db
 spec:
   type: ExternalName
-  externalName: orders-rw.prod.svc.cluster.local
+  externalName: orders-rw.prod.svc.cluster.local # replace prod with this namespace

@@ -152,6 +152,7 @@ class Site:
         self.member, self.api = member, api
         self.replica = replica
         self.archive: ArchiveSettings | None = None
+        self.wal_hours = 0
         self.cluster = {} if cluster is None else cluster
         self.cluster[member.instance] = self
         self.files = MemberFiles(member.paths.volume / "member")
@@ -169,7 +170,8 @@ class Site:
         self.instance = Instance(
             env, self.files, stand_in, leases, stand_in, stand_in, member.server, stand_in, stand_in,
             config=ClusterConfig(
-                1, names, len(names) - 1, required=False, replica=self.replica, archive=self.archive
+                1, names, len(names) - 1, required=False, replica=self.replica, archive=self.archive,
+                replica_cluster_wal_hours=self.wal_hours,
             ),
             config_read=ConfigRead(fresh=True),
         )  # fmt: skip

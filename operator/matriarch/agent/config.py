@@ -194,6 +194,7 @@ class ClusterConfig:
     pooler_pause: float | None = None
     """Seconds that a switchover waits for the poolers to pause, or None if there are no poolers."""
     replica: ReplicaConfig | None = None
+    replica_cluster_wal_hours: int = 0  # how long WAL is kept for a disconnected replica cluster
     archive: ArchiveSettings | None = None
     archive_ready: bool = False
     """Start PostgreSQL so that archiving can be turned on later, but archive nothing yet."""
@@ -237,6 +238,7 @@ class ClusterConfig:
                 uid=str(doc.get("uid") or ""),
                 pooler_pause=doc["pooler_pause"] / 1000 if doc.get("pooler_pause") else None,
                 replica=ReplicaConfig.parse(doc.get("replica")),
+                replica_cluster_wal_hours=int(doc.get("replica_cluster_wal_hours") or 0),
                 archive=ArchiveSettings.parse(doc.get("archive")),
                 archive_ready=bool(doc.get("archive_ready", False)),
                 closed_by=str(doc.get("closed_by") or ""),

@@ -97,6 +97,7 @@ class PrimaryState:
     sync_commit_warnings: tuple[str, ...] = ()  # status warnings about commits that do not wait for replicas
     bootstrap_warnings: tuple[str, ...] = ()  # status warnings about objects that were possibly created by mistake
     xid_age_warnings: tuple[str, ...] = ()  # status warnings about databases that need a vacuum or a reindex
+    site_slot_warnings: tuple[str, ...] = ()  # status warnings about WAL that is not kept for a replica cluster
 
 
 @dataclass(slots=True)

@@ -6,6 +6,7 @@ from typing import Any
 
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.replica_cluster.wal_retention import site_positions
 from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease_codec import encode
@@ -76,6 +77,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "relayed": {i: format_lsn(lsn) for i, lsn in instance.primary.relayed_lsns.items()}
         if role == "primary"
         else {},
+        **({"site_positions": sites} if role == "primary" and (sites := site_positions(senders)) else {}),
         "switchover": instance.primary.switchover or None,
         "disk": _disk(instance),
         "illness": instance.standby.diagnosis,
@@ -94,6 +96,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
                         *instance.primary.bootstrap_warnings,
                         *instance.primary.sync_commit_warnings,
                         *instance.primary.xid_age_warnings,
+                        *instance.primary.site_slot_warnings,
                     )
                     if role == "primary"
                     else ()

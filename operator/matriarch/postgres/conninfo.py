@@ -20,6 +20,7 @@ STREAM_SERVICE = "matriarch_stream"
 SERVICE_FILE = "pg_service.conf"
 
 SLOT_PREFIX = "matriarch_"
+SITE_SLOT_PREFIX = "matriarch_site_"  # slots that keep WAL for replica clusters
 
 # These settings detect a dead node within five seconds.
 _TRANSPORT = {

@@ -51,6 +51,8 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
     document |= _client_settings(b)
     if d.cascading:
         document["cascading"] = d.cascading
+    if (replication := b.cluster.spec.replication) and replication.replica_cluster_wal_hours:
+        document["replica_cluster_wal_hours"] = replication.replica_cluster_wal_hours
     if (wal := archive.document(b)) is not None:
         document["archive"] = wal
     elif d.wal_archive is not None:

@@ -1,4 +1,4 @@
-"""Manage the members' physical replication slots, and terminate unauthorized WAL senders.
+"""Manage the physical replication slots of members and replica clusters, and terminate unauthorized WAL senders.
 
 Every member, including each standby, keeps a slot for every other member. Any election winner therefore still has the
 WAL that the others lack. `max_slot_wal_keep_size` caps the slots, so a member that is unavailable for too long is
@@ -16,7 +16,8 @@ import asyncpg
 from matriarch.agent.postgres.facts import Slot, WalSender
 from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.agent.postgres.status import StatusQueries
-from matriarch.postgres.conninfo import SLOT_PREFIX, STREAM_ROLE, slot_name
+from matriarch.decide.replica_cluster.wal_retention import SiteSlot, SlotChanges
+from matriarch.postgres.conninfo import SITE_SLOT_PREFIX, SLOT_PREFIX, STREAM_ROLE, slot_name
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +32,21 @@ SELECT slot_name AS name, active, (restart_lsn - '0/0')::bigint AS restart, wal_
 _ADVANCE = """
 SELECT pg_replication_slot_advance($1, least('0/0'::pg_lsn + $2::bigint::numeric,
     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END))
+"""
+
+_SITE_SLOTS = """
+SELECT slot_name AS name, wal_status IS NOT DISTINCT FROM 'lost' AS lost,
+       greatest(0, extract(epoch FROM now() - coalesce(inactive_since, pg_postmaster_start_time())))::float AS idle
+  FROM pg_replication_slots
+ WHERE slot_type = 'physical' AND NOT active AND starts_with(slot_name, $1)
+"""
+
+# This runs even if the slot stays where it is, because it also resets `inactive_since`.
+_ADVANCE_SITE = """
+SELECT pg_replication_slot_advance(slot_name, greatest(restart_lsn, least('0/0'::pg_lsn + $2::bigint::numeric, served)))
+  FROM pg_replication_slots, (SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+                                          ELSE pg_current_wal_flush_lsn() END AS served) AS here
+ WHERE slot_name = $1 AND restart_lsn <= served
 """
 
 # A recreated slot retains WAL only from the last checkpoint, so drop the slot only if its member has got that far.
@@ -48,7 +64,7 @@ class PhysicalSlots:
         self._queries = queries
 
     async def member_slots(self, *, timeout: float = 2.0) -> list[Slot]:
-        """Return the members' physical slots."""
+        """Return the physical slots that Matriarch manages, including those of replica clusters."""
         rows = await self._handle.sessions.fetch("slots", _SLOTS, SLOT_PREFIX, timeout=timeout)
         return [
             Slot(r["name"], r["active"], r["restart"], bool(r["lost"]), r["standby"] and r["rows"], r["rows"])
@@ -56,7 +72,7 @@ class PhysicalSlots:
         ]
 
     async def ensure_slots(self, wanted: Mapping[str, int | None], *, timeout: float = 5.0) -> None:
-        """Create the slots in `wanted`, advance the inactive ones, and drop other Matriarch slots.
+        """Create the slots in `wanted`, advance the inactive ones, and drop those of former members.
 
         `wanted` maps each slot name to the LSN that its member has flushed, or to None if that is unknown. Active slots
         advance by themselves and are left alone. A slot that has lost its WAL is recreated for the member's new clone.
@@ -65,7 +81,8 @@ class PhysicalSlots:
         streams from another server. It would otherwise block vacuum indefinitely, either directly on the primary or
         through a standby's own feedback.
         """
-        present = {slot.name: slot for slot in await self.member_slots(timeout=timeout)}
+        slots = await self.member_slots(timeout=timeout)
+        present = {slot.name: slot for slot in slots if not slot.name.startswith(SITE_SLOT_PREFIX)}
         if present.keys() >= wanted.keys() and all(_is_settled(slot, wanted) for slot in present.values()):
             return  # the common case, which avoids the cost of a new session
         recreated: set[str] = set()
@@ -86,6 +103,22 @@ class PhysicalSlots:
                     # The member may have acquired the slot or advanced it further in the meantime.
                     with suppress(asyncpg.ObjectInUseError, asyncpg.PostgresError):
                         await session.fetch(_ADVANCE, name, lsn)
+
+    async def site_slots(self, *, timeout: float = 2.0) -> list[SiteSlot]:
+        """Return the slots that keep WAL for replica clusters."""
+        rows = await self._handle.sessions.fetch("slots", _SITE_SLOTS, SITE_SLOT_PREFIX, timeout=timeout)
+        return [SiteSlot(r["name"], r["lost"], r["idle"]) for r in rows]
+
+    async def change_site_slots(self, changes: SlotChanges, *, timeout: float = 5.0) -> None:
+        """Carry out `changes`. Raise Unavailable on a failure."""
+        if changes.drop or changes.create:
+            async with self._handle.sessions.new("slots of replica clusters", timeout) as session:
+                for name in changes.drop:
+                    await session.fetch("SELECT pg_drop_replication_slot($1)", name)
+                for name in changes.create:
+                    await session.fetch("SELECT pg_create_physical_replication_slot($1, true)", name)
+        for name, lsn in changes.advance.items():  # this writes nothing to disk, so the shared session can do it
+            await self._handle.sessions.fetch("advance a slot", _ADVANCE_SITE, name, lsn, timeout=2.0)
 
     async def terminate_foreign_walsenders(
         self, allowed: Mapping[str, str], *, timeout: float = 2.0

@@ -20,6 +20,7 @@ from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.postgres.slots import foreign_senders
 from matriarch.agent.primary.destinations import Destinations
 from matriarch.agent.primary.streams import ReplicaAddresses
+from matriarch.agent.replica_cluster.wal_retention import maintain_site_slots, site_positions
 from matriarch.agent.settings import apply_config
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.ha import lease_changes
@@ -147,6 +148,7 @@ class Leadership:
             await self._attempt("streams", self._terminate_foreign_senders(senders))
         if self._due("slots", 5.0):
             await self._attempt("slots", self._slots())
+            await self._attempt("site slots", maintain_site_slots(instance, site_positions(senders or ())))
         if self._due("labels", 30.0):
             instance.routing.forget_labels()
         if self._due("synchronous_commit overrides", SYNC_OVERRIDES_EVERY):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.primary.routing import endpoints
+from matriarch.agent.replica_cluster.wal_retention import maintain_site_slots
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
@@ -47,6 +48,7 @@ class Cascade:
             streaming -= {i for i in streaming if i in config.delays or instance.is_frozen(i)}
             readers = [i for i in config.instances if i == own or i in streaming]
             await self._route(lease, readers)
+            await maintain_site_slots(instance, {}, instance.report.site)
             instance.report.warnings.pop("replicas", None)
         except MatriarchError as e:
             instance.report.warnings["replicas"] = str(e)

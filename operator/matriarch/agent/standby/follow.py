@@ -12,6 +12,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult, ServerStatus
 from matriarch.agent.primary import upstream
 from matriarch.agent.primary.switchover_routing import standby_gate_state
+from matriarch.agent.replica_cluster.wal_retention import maintain_site_slots
 from matriarch.agent.settings import apply_config
 from matriarch.agent.standby.offline_wal_position import OfflineWalPosition
 from matriarch.agent.standby.relay import Relay
@@ -258,7 +259,7 @@ class Follower:
             if doc.get("role") == "primary" or (instance.lease is not None and instance.lease.mode == "follow"):
                 flushed[holder.instance] = parse_lsn(doc["lsn"])
         except (Unavailable, Refused, KeyError, ValueError):
-            flushed = {}
+            doc, flushed = {}, {}
         try:
             await instance.server.slots.ensure_slots({slot_name(i): flushed.get(i) for i in instance.other_instances})
             await instance.server.logical.wake_slot_worker()
@@ -269,6 +270,7 @@ class Follower:
                     name,
                     holder,
                 )
+            await maintain_site_slots(instance, doc.get("site_positions") or {}, doc.get("site"))
         except MatriarchError as e:
             log.info("cannot maintain the replication slots: %s", e)
 

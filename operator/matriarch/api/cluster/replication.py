@@ -123,6 +123,10 @@ class Replication(Model):
     """Delayed replicas. None by default."""
     cascading: Annotated[list[Cascading], Field(max_length=7, json_schema_extra=list_map("instance"))] | None = None
     """Cascading replicas. By default, all replicas stream from the primary."""
+    replica_cluster_wal_hours: Annotated[int, Field(ge=0, le=8760)] | None = None
+    """How long this cluster keeps WAL for a disconnected replica cluster, using at most a fifth of the volume. Defaults
+    to 0, which keeps only `wal_keep_size`.
+    """
     health_check: HealthCheck | None = None
     sync_interval_milliseconds: Annotated[int, Field(ge=1000, le=3_600_000)] | None = None
     """How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous."""

@@ -24,6 +24,7 @@ _POSTGRESQL_ONLY = {
     "replication.delayed": _ONE_FILE,
     "replication.cascading": _ONE_FILE,
     "replication.reads": _ONE_FILE,
+    "replication.replicaClusterWalHours": _ONE_FILE,
     "scheduling.spread": _ONE_FILE,
     "parameters": "each connection sets its own pragmas",
     "pgHba": _NO_SERVER,

@@ -64,7 +64,11 @@ _SLOTS = """
             - restart_lsn)::bigint AS retained_bytes,
            extract(epoch FROM now() - (to_jsonb(s) ->> 'inactive_since')::timestamptz)::float8 AS inactive_seconds,
            wal_status IS NOT DISTINCT FROM 'lost' AS lost
-    FROM pg_replication_slots s WHERE NOT active ORDER BY retained_bytes DESC LIMIT 100
+    FROM pg_replication_slots s WHERE NOT active
+      -- The agents advance the slot of a connected replica cluster every few seconds. It is never active.
+      AND (starts_with(slot_name, 'matriarch_site_')
+           AND (to_jsonb(s) ->> 'inactive_since')::timestamptz > now() - interval '30 s') IS NOT TRUE
+    ORDER BY retained_bytes DESC LIMIT 100
 """
 # An index is also invalid while it is being built concurrently. The builder then holds a lock on the table.
 INVALID_INDEXES = f"""

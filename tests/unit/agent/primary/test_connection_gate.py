@@ -234,6 +234,7 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
         monkeypatch.setattr(leadership, duty, nothing)
     for part in (leadership.voters, leadership.destinations):
         monkeypatch.setattr(part, "reconcile", nothing)
+    monkeypatch.setattr(primary_leadership, "maintain_site_slots", nothing)
     monkeypatch.setattr(leadership, "_bootstrap", fails)
     world.made.server.bootstrap.grant_connect, world.made.routing.forget_labels = nothing, lambda: None
     await leadership.tick()
