@@ -105,6 +105,7 @@ nav:
       - reference/backup-format.md
       - reference/passphrase-keys.md
       - benchmarks.md
+      - requirements.md
   - Internals:
       - architecture.md
       - sources.md
