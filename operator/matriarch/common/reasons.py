@@ -55,6 +55,9 @@ class Reason(enum.StrEnum):
     WAL_MISSING = "WalMissing"
     TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed without reaching the recovery target
     NEEDED_BY_INCREMENT = "NeededByIncrement"  # an incremental backup depends on the backup to be deleted
+    EXTENSION_MISSING = "ExtensionMissing"  # the new major version lacks an extension that a database has
+    NOT_UPGRADABLE = "NotUpgradable"  # an upgrade would lose an object, such as a logical slot
+    UPGRADE_FAILED = "UpgradeFailed"  # pg_upgrade or a step around it failed; the old data is unchanged
     # Corrupt or unexpected data: exit code 30. These need investigation.
     OBJECT_CORRUPT = "ObjectCorrupt"
     OBJECT_MISSING = "ObjectMissing"

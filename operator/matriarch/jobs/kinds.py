@@ -15,6 +15,7 @@ from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
+from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import Retention
 
 
@@ -230,6 +231,34 @@ KINDS = (
         handler="matriarch.migrations.job_handlers:run_rehearsal",
         entry_point="matriarch.backup.job",
         label="rehearse",
+    ),
+    JobKind(
+        task="upgrade",
+        payload=UpgradeTask,
+        matches=lambda task: task.action == "check",
+        handler="matriarch.engines.postgresql.upgrade.job_handlers:check",
+        entry_point="matriarch.recovery.job",
+        label="upgrade",
+        store=None,
+        certificate="backup",
+        memory="512Mi",
+    ),
+    JobKind(
+        task="upgrade",
+        payload=UpgradeTask,
+        matches=lambda task: task.action == "rehearse",
+        handler="matriarch.engines.postgresql.upgrade.job_handlers:rehearse",
+        entry_point="matriarch.recovery.job",
+        label="upgrade",
+    ),
+    JobKind(
+        task="upgrade",
+        payload=UpgradeTask,
+        handler="matriarch.engines.postgresql.upgrade.job_handlers:upgrade",
+        entry_point="matriarch.recovery.job",
+        label="upgrade",
+        store=None,
+        memory="1Gi",
     ),
 )
 

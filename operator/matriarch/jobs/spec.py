@@ -34,6 +34,7 @@ from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
+from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
 ENVIRONMENT = "MATRIARCH_JOB"
@@ -41,8 +42,9 @@ TLS_FOLDER = "/etc/matriarch/tls"
 KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
-    "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare"
-]
+    "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare",
+    "upgrade",
+]  # fmt: skip
 
 
 class Exit(enum.IntEnum):
@@ -210,6 +212,7 @@ class JobSpec:
     migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
     rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
     maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)
+    upgrade: UpgradeTask | None = field(default=None, metadata=LEFT_OUT)
 
     def __post_init__(self) -> None:
         if self.payload is None:

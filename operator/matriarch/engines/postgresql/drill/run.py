@@ -74,7 +74,7 @@ async def drill(
     spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
     """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
-    place = _make_server(task)  # Not in a thread, because a cancellation during the call would leak the directories.
+    place = make_server(task)  # Not in a thread, because a cancellation during the call would leak the directories.
     end = time.monotonic() + task.timeout
     # Threads check only the stop flag, and the event loop waits for them.
     bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
@@ -91,17 +91,17 @@ async def drill(
         ) from error
     finally:
         bell.cancel()
-        await in_thread(lambda: _remove_server(place))  # This also completes if the task is cancelled right now.
+        await in_thread(lambda: remove_server(place))  # This also completes if the task is cancelled right now.
 
 
-def _make_server(task: DrillTask) -> TemporaryServer:
+def make_server(task: DrillTask) -> TemporaryServer:
     folder = Path(task.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The sockets get a separate directory, because their paths must be short.
     return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
 
 
-def _remove_server(place: TemporaryServer) -> None:
+def remove_server(place: TemporaryServer) -> None:
     place.stop()
     for path in (place.folder, place.sockets):
         for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
@@ -122,11 +122,7 @@ async def _drill(
 ) -> DrillResult:
     began = datetime.now(UTC)
     clock.step("Checking")
-    opened = await asyncio.to_thread(
-        manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
-    )
-    manifest_reader.require_engine(opened, sqlite=False)
-    _check_manifest(opened, task)
+    opened = await open_backup(store, keys, task)
     if task.method == "physical":
         way = await physical.restore_files(place, spec, task, store, opened, keys, clock, stop)
         clock.step("Replaying")
@@ -169,6 +165,16 @@ async def _drill(
         lsn=lsn,
         timeline=timeline,
     )
+
+
+async def open_backup(store: Store, keys: tuple[Kek, ...], task: DrillTask) -> OpenedManifest:
+    """Return the manifest of the backup to restore. Raises MatriarchError if that backup cannot be trusted."""
+    opened = await asyncio.to_thread(
+        manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
+    )
+    manifest_reader.require_engine(opened, sqlite=False)
+    _check_manifest(opened, task)
+    return opened
 
 
 def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:

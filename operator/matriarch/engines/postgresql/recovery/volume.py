@@ -83,7 +83,7 @@ class RecoveryRequest:
 
 async def recover(request: RecoveryRequest) -> RecoverResult:
     """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
-    async with _locked(request):
+    async with locked(request.volume):
         if (done := _done(request)) is not None:
             return done
         request.tracker.step("Checking")
@@ -96,10 +96,10 @@ async def recover(request: RecoveryRequest) -> RecoverResult:
 
 
 @asynccontextmanager
-async def _locked(request: RecoveryRequest) -> AsyncIterator[None]:
+async def locked(volume: Path) -> AsyncIterator[None]:
     """Hold the volume lock, which the agent's supervisor also takes, so that only one of them uses the volume."""
     try:
-        lock = VolumeLock(str(request.volume / "lock"))
+        lock = VolumeLock(str(volume / "lock"))
     except OSError as error:
         raise Unavailable(f"Cannot write to the volume ({error.strerror}).", reason=Reason.TARGET_UNAVAILABLE) from None
     end = time.monotonic() + _LOCK_WAIT

@@ -1,0 +1,108 @@
+"""Read what a server contains, and refuse what an upgrade would lose or could not run."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.server import Server
+from matriarch.engines.postgresql.upgrade import attribute_versions
+
+CLIENT_NAME = "matriarch upgrade"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contents:
+    extensions: Mapping[str, list[str]]  # the databases that have each extension
+    tablespaces: list[str]
+    logical_slots: list[str]  # without Matriarch's own, whose consumers start again with a new copy
+    superuser: str  # the role that initdb created
+    has_attribute_versions: bool
+    versioned_columns: list[str]  # see attribute_versions.py
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Capabilities:
+    """What a server of the new version can run."""
+
+    version: str
+    extensions: Collection[str]
+    has_attribute_versions: bool
+
+
+async def read_databases(server: Server, *, closed: bool = False) -> list[str]:
+    """Return the databases that allow connections, or with `closed` the others, except template0."""
+    async with server.session("postgres", name=CLIENT_NAME) as session:
+        query = "SELECT datname FROM pg_database WHERE datname <> 'template0' AND datallowconn <> $1 ORDER BY 1"
+        return [row[0] for row in await session.fetch(query, closed)]
+
+
+async def read_contents(server: Server) -> Contents:
+    extensions: dict[str, list[str]] = {}
+    columns: list[str] = []
+    for database in await read_databases(server):
+        async with server.session(database, name=CLIENT_NAME) as session:
+            for (name,) in await session.fetch("SELECT extname FROM pg_extension"):
+                extensions.setdefault(name, []).append(database)
+            columns += [f"{name} in {database}" for name in await attribute_versions.find_dependent_columns(session)]
+    async with server.session("postgres", name=CLIENT_NAME) as session:
+        (row,) = await session.fetch("""
+            SELECT ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')) AS spaces,
+                   ARRAY(SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary
+                         AND NOT starts_with(slot_name, 'matriarch_')) AS slots,
+                   (SELECT rolname FROM pg_roles WHERE oid = 10) AS superuser
+        """)
+        has_attribute_versions = await attribute_versions.are_supported(session)
+    return Contents(
+        extensions=extensions,
+        tablespaces=row["spaces"],
+        logical_slots=row["slots"],
+        superuser=row["superuser"],
+        has_attribute_versions=has_attribute_versions,
+        versioned_columns=columns[:10],
+    )
+
+
+async def read_capabilities(server: Server) -> Capabilities:
+    async with server.session("postgres", name=CLIENT_NAME) as session:
+        return Capabilities(
+            version=await session.fetchval("SHOW server_version"),
+            extensions={row[0] for row in await session.fetch("SELECT name FROM pg_available_extensions")},
+            has_attribute_versions=await attribute_versions.are_supported(session),
+        )
+
+
+def require_upgradable(contents: Contents, target: Capabilities) -> None:
+    """Raise Refused unless everything can move to the `target`."""
+    missing = {name: where for name, where in sorted(contents.extensions.items()) if name not in target.extensions}
+    if missing:
+        listed = "; ".join(f"{name} in {', '.join(where)}" for name, where in missing.items())
+        raise Refused(
+            f"The image lacks these extensions for PostgreSQL {target.version}: {listed}. Drop them, or set spec.image "
+            "to an image that has them.",
+            reason=Reason.EXTENSION_MISSING,
+        )
+    if contents.versioned_columns and not target.has_attribute_versions:
+        raise Refused(
+            f"PostgreSQL {target.version} is older than the format of the composite values in "
+            f"{', '.join(contents.versioned_columns)}. Use an image with a minor release from November 2026 or later, "
+            "or restore a logical backup into a new cluster.",
+            reason=Reason.NOT_UPGRADABLE,
+        )
+    if contents.tablespaces:
+        raise tablespace_error(contents.tablespaces)
+    if contents.logical_slots:
+        raise Refused(
+            f"Logical replication slots do not survive an upgrade: {', '.join(contents.logical_slots)}. Drop them, "
+            "and set their consumers up again afterwards.",
+            reason=Reason.NOT_UPGRADABLE,
+        )
+
+
+def tablespace_error(names: list[str]) -> Refused:
+    return Refused(
+        f"Tablespaces cannot be upgraded: {', '.join(names)}. Move their objects to pg_default and drop them.",
+        reason=Reason.NOT_UPGRADABLE,
+    )
