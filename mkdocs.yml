@@ -32,6 +32,7 @@ nav:
       - concepts.md
       - install.md
       - upgrading.md
+      - major-upgrades.md
       - import.md
       - import-settings.md
       - limits.md

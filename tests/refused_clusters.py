@@ -33,6 +33,7 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".pgHba": {"pgHba": ["hostssl all all 10.0.0.0/8 reject"]},
     ".tls": {"tls": {"secretName": "orders-server"}},
     ".monitoring.queries": {"monitoring": {"queries": [{"name": "one", "query": "SELECT 1"}]}},
+    ".upgradeRehearsal": {"upgradeRehearsal": {}},
     ".superuserAccess": {"superuserAccess": False},
     ".bootstrap": {"bootstrap": {"database": "shop"}},
     ".pooler": {"pooler": {"instances": 1}},

@@ -57,6 +57,14 @@ TOPOLOGY: tuple[Bad, ...] = (
         twin=False,
     ),
     cluster(
+        "another version with members",
+        {"replication": WRITERS, "version": "18"},
+        "spec.version",
+        "version cannot change in a multi-primary or sharded cluster: create a new cluster and move the data",
+        old={"replication": WRITERS},
+        twin=False,
+    ),
+    cluster(
         "another mode",
         {"replication": WRITERS},
         "spec.replication",

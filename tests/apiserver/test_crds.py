@@ -161,6 +161,18 @@ def test_storage_can_shrink_to_what_the_volumes_have_and_no_further(http: Http, 
     assert _status(http, namespace, larger, "matriarch-controller") == (200, "")
 
 
+def test_the_version_can_be_lowered_until_the_data_has_it(http: Http, namespace: str) -> None:
+    def change_to(version):
+        return http.merge(manifest("DatabaseCluster", {"version": version}), namespace).code
+
+    http.create(manifest("DatabaseCluster", {"version": "18"}), namespace)
+    status = {"systemIdentifier": "7", "effective": {"version": "17"}}
+    assert _status(http, namespace, status, "matriarch-controller") == (200, "")
+    assert [change_to(version) for version in ("17", 17, 18)] == [200, 200, 200]
+    assert _status(http, namespace, status | {"effective": {"version": "18"}}, "matriarch-controller") == (200, "")
+    assert [change_to(version) for version in ("17", 17, "18")] == [422, 422, 200]
+
+
 @pytest.mark.core
 def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: Http, namespace: str) -> None:
     http.create({**manifest("DatabaseCluster"), "status": {"phase": "Healthy"}}, namespace)

@@ -260,7 +260,7 @@ class Instance:
         if self.terminating:
             return f"{self.env.instance} is shutting down"
         if self.lease is not None and self.lease.filling is not None:
-            return f"Restore {self.lease.filling.restore} is replacing the data"
+            return f"{self.lease.filling.owner} is replacing the data"
         return ""
 
     def data_discard_blocker(self, lease: LeaseState) -> str:

@@ -23,7 +23,7 @@ from matriarch.decide.cluster.assessment import (
     writes_stopped,
 )
 from matriarch.decide.cluster.facts import ClusterSnapshot
-from matriarch.decide.ha.lease import UNKNOWN, LeaseState
+from matriarch.decide.ha.lease import UNKNOWN, LeaseState, describe_hold
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOSS_SEEN = "matriarch.dev/loss-seen"
@@ -157,7 +157,7 @@ def _kept(facts: ClusterSnapshot) -> Condition | None:
     kept = [(i.name, uid) for i in facts.instances if i.agent is not None for uid in i.agent.kept_data]
     if not kept:
         return None
-    where = ", ".join(f"{name}: data from before Restore {uid}" for name, uid in kept)
+    where = ", ".join(f"{name}: data from before {describe_hold(uid)}" for name, uid in kept)
     uids = ",".join(dict.fromkeys(uid for _, uid in kept))
     message = (
         f"Replaced data is kept and uses disk space ({where}). Annotate the cluster with "

@@ -8,6 +8,7 @@ from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
+from matriarch.decide.major_upgrade.facts import UPGRADED
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
@@ -70,8 +71,11 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
         }
         if (followed := archive.source_document(b)) is not None:
             document["replica"]["archive"] = followed
-    if forget := meta.annotations.get(FORGET_REPLACED):
-        document["forget_replaced"] = sorted({uid.strip() for uid in forget.split(",") if uid.strip()})
+    forget = {uid.strip() for uid in meta.annotations.get(FORGET_REPLACED, "").split(",")} - {""}
+    if (upgrade := b.cluster.status.major_upgrade) is not None and upgrade.reason == UPGRADED:
+        forget.add(upgrade.id)
+    if forget:
+        document["forget_replaced"] = sorted(forget)
     if closed_by:
         document["closed_by"] = closed_by
     document["generation"] = meta.generation

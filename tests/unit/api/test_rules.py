@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dev.generate.files import KINDS
+from matriarch.api.cluster.major_upgrade import VERSION_IS_NOT_LOWERED
 from matriarch.api.cluster.postgresql_rules import LOCALE_IS_IMMUTABLE
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import Model, Resource, refusals
@@ -71,8 +72,8 @@ def test_every_rule_that_is_not_an_owned_parameter_is_in_the_table() -> None:
                 continue
             dynamic = rule.message_cel is not None and any(m.startswith(rule.message.split()[0]) for m in messages)
             engine = rule.message.startswith("engine cannot change")  # no second engine to change to exists yet
-            locale = rule is LOCALE_IS_IMMUTABLE  # needs a status; see tests/apiserver/test_client_access.py
-            assert dynamic or engine or locale, rule.message
+            needs_status = rule in (LOCALE_IS_IMMUTABLE, VERSION_IS_NOT_LOWERED)  # tested in tests/apiserver
+            assert dynamic or engine or needs_status, rule.message
 
 
 @pytest.mark.parametrize(

@@ -86,6 +86,10 @@ spec:
                   message: 'version does not apply to engine sqlite, because the operator''s image sets the SQLite version:
                     remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.version))'
+                - fieldPath: .upgradeRehearsal
+                  message: 'upgradeRehearsal does not apply to engine sqlite, because the operator''s image sets the SQLite
+                    version: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.upgradeRehearsal))'
                 - fieldPath: .instances
                   message: 'instances does not apply to engine sqlite, because a SQLite database is one file on one volume:
                     remove it'
@@ -231,6 +235,12 @@ spec:
                     in ['multi-primary', 'master-master']) && (has(self.replication) && has(self.replication.mode) && self.replication.mode
                     in ['sharded', 'cluster']) == (has(oldSelf.replication) && has(oldSelf.replication.mode) && oldSelf.replication.mode
                     in ['sharded', 'cluster'])
+                - fieldPath: .version
+                  message: 'version cannot change in a multi-primary or sharded cluster: create a new cluster and move the
+                    data'
+                  rule: '!(has(self.replication) && has(self.replication.mode) && self.replication.mode in [''multi-primary'',
+                    ''master-master'', ''sharded'', ''cluster'']) || !has(self.version) || !has(oldSelf.version) || int(self.version)
+                    == int(oldSelf.version)'
                 - fieldPath: .version
                   message: 'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17"'
                   rule: (has(self.engine) && self.engine == 'sqlite') || has(self.version)
@@ -2599,6 +2609,44 @@ spec:
                         minimum: 0
                         pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
+                upgradeRehearsal:
+                  description: Resources of the temporary copy on which a major upgrade is rehearsed.
+                  type: object
+                  properties:
+                    resources:
+                      description: Compute resources of the drill's container.
+                      type: object
+                      properties:
+                        requests:
+                          description: 'Defaults to `cpu: 100m` and `memory: 512Mi`.'
+                          maxProperties: 16
+                          type: object
+                          additionalProperties:
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                        limits:
+                          description: Memory defaults to 1Gi, or to the cluster's `spec.backup.jobMemory` if larger.
+                          maxProperties: 16
+                          type: object
+                          additionalProperties:
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                    storage:
+                      description: Ephemeral volume of the drill's instance.
+                      type: object
+                      properties:
+                        size:
+                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
+                          maxLength: 32
+                          minLength: 1
+                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          type: string
+                        storageClassName:
+                          description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
                 hibernate:
                   description: Stops all instances, poolers and schedules, and keeps the data. Defaults to false.
                   type: boolean
@@ -2693,6 +2741,65 @@ spec:
                       type: string
                     since:
                       format: date-time
+                      type: string
+                majorUpgrade:
+                  description: The running or the last major upgrade.
+                  required:
+                    - id
+                    - fromVersion
+                    - toVersion
+                    - phase
+                    - step
+                    - startedAt
+                    - stepStartedAt
+                  type: object
+                  properties:
+                    id:
+                      maxLength: 32
+                      type: string
+                    fromVersion:
+                      maxLength: 16
+                      type: string
+                    toVersion:
+                      maxLength: 16
+                      type: string
+                    phase:
+                      description: Running, Complete, Failed or Cancelled.
+                      maxLength: 16
+                      type: string
+                    step:
+                      description: Check, BackUp, Rehearse, Wait, Stop, Upgrade, Start or BackUpAgain.
+                      maxLength: 16
+                      type: string
+                    reason:
+                      maxLength: 64
+                      type: string
+                    message:
+                      maxLength: 1024
+                      type: string
+                    startedAt:
+                      format: date-time
+                      type: string
+                    stepStartedAt:
+                      format: date-time
+                      type: string
+                    stoppedAt:
+                      description: When the instances were told to stop.
+                      format: date-time
+                      type: string
+                    rehearsalSeconds:
+                      type: integer
+                    primaryDownSeconds:
+                      description: The time from `stoppedAt` until the primary ran the new version. Writes may also wait for
+                        a replica.
+                      type: integer
+                    epoch:
+                      description: The epoch in which the instances were stopped.
+                      format: int64
+                      type: integer
+                    retry:
+                      description: The value of the annotation `matriarch.dev/retry-upgrade` at the start.
+                      maxLength: 256
                       type: string
                 selector:
                   description: Label selector of the instances' Pods, for the scale subresource.
@@ -3664,6 +3771,12 @@ spec:
               rule: '(has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) || (has(self.spec.storage.storageClassName)
                 ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName
                 : '''')'
+            - fieldPath: .spec.version
+              message: 'version cannot be lower than the version of the data: put it back, or restore a backup into a new
+                cluster'
+              rule: '!has(self.spec.version) || !has(oldSelf.spec.version) || !has(self.status) || !has(self.status.systemIdentifier)
+                || !has(self.status.effective) || !has(self.status.effective.version) || int(self.spec.version) >= int(oldSelf.spec.version)
+                || int(self.spec.version) >= int(self.status.effective.version)'
       subresources:
         status: {}
         scale:

@@ -14,6 +14,7 @@ from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.autoscaling import AUTOSCALING_SPEC, Autoscaling
 from matriarch.api.cluster.cache import Cache
 from matriarch.api.cluster.containers import CONTAINER_RULES, ContainerResources, Sidecars, Variables, Volumes
+from matriarch.api.cluster.major_upgrade import VERSION_IS_NOT_LOWERED, UpgradeRehearsal
 from matriarch.api.cluster.metadata import MetadataEntry
 from matriarch.api.cluster.monitoring import Monitoring
 from matriarch.api.cluster.objectives import Objectives
@@ -175,6 +176,7 @@ class DatabaseClusterSpec(Model):
     """Extra volumes of each instance. A change causes a rolling update."""
     job_resources: ContainerResources | None = None
     """Requests and limits of Jobs, merged over their defaults. The memory limit can only be raised."""
+    upgrade_rehearsal: UpgradeRehearsal | None = None
     hibernate: bool | None = None
     """Stops all instances, poolers and schedules, and keeps the data. Defaults to false."""
 
@@ -201,7 +203,7 @@ class DatabaseCluster(Resource):
             MESSAGE,
         ),
     )
-    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_OBJECT, STORAGE_CLASS)
+    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_OBJECT, STORAGE_CLASS, VERSION_IS_NOT_LOWERED)
 
     spec: DatabaseClusterSpec
     status: DatabaseClusterStatus = Field(default_factory=DatabaseClusterStatus)

@@ -15,6 +15,7 @@ _ONE_FILE = "a SQLite database is one file on one volume"
 _NO_SERVER = "SQLite has no server"
 _POSTGRESQL_ONLY = {
     "version": "the operator's image sets the SQLite version",
+    "upgradeRehearsal": "the operator's image sets the SQLite version",
     "instances": _ONE_FILE,
     "primary": _ONE_FILE,
     "replica": _ONE_FILE,

@@ -8,6 +8,7 @@ from pydantic import Field
 
 from matriarch.api.backup.stores import EncryptionKeyRef, StoreName
 from matriarch.api.cluster.autoscaling import AutoscalingStatus
+from matriarch.api.cluster.major_upgrade import MajorUpgradeStatus
 from matriarch.api.cluster.objectives import ObjectivesStatus
 from matriarch.api.cluster.replication import HealthCheck
 from matriarch.api.cluster.sqlite import SqliteStatus
@@ -331,6 +332,7 @@ class DatabaseClusterStatus(Status):
     architecture: Annotated[str, Field(max_length=16)] | None = None
     """The CPU architecture that the instances stay on."""
     hibernation: HibernationStatus | None = None
+    major_upgrade: MajorUpgradeStatus | None = None
     selector: str | None = None
     """Label selector of the instances' Pods, for the scale subresource."""
     instance_statuses: Annotated[list[InstanceStatus], Field(max_length=9, json_schema_extra=list_map("name"))] = Field(

@@ -96,6 +96,11 @@ TOPOLOGY_SPEC: tuple[Rule, ...] = (
         message="replication.mode cannot change: create a new cluster and move the data",
         field=".replication",
     ),
+    Rule(
+        cel=f"!{_is(None)} || !has(self.version) || !has(oldSelf.version) || int(self.version) == int(oldSelf.version)",
+        message="version cannot change in a multi-primary or sharded cluster: create a new cluster and move the data",
+        field=".version",
+    ),
 )
 
 TOPOLOGY_OBJECT: tuple[Rule, ...] = (

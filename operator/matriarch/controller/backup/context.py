@@ -18,6 +18,7 @@ from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup.status import parse_time
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
+from matriarch.controller.major_upgrade.data_version import with_reported_version
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import BUSY
 from matriarch.kube.client import Object
@@ -102,7 +103,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
     """Read the context for one reconcile. Jobs and Secrets are read later, for each Backup that needs them."""
     now = env.now()
     found = await env.kube.get("DatabaseCluster", namespace, name)
-    cluster = DatabaseCluster.model_validate(found) if found is not None else None
+    cluster = DatabaseCluster.model_validate(with_reported_version(found)) if found is not None else None
     ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=creation_order))
     restores = await env.kube.list("Restore", namespace)
     schedules = await env.kube.list("BackupSchedule", namespace)

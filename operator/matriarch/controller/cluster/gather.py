@@ -36,11 +36,13 @@ from matriarch.controller.cluster.spec import (
     parse,
     skips_library_check,
     source_conflicts,
+    version_conflicts,
     volume_conflicts,
 )
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.database.libraries import cluster_preload
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.major_upgrade.data_version import data_version, recorded_version, with_version
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
 from matriarch.decide.cluster.certificates import plan_certificates
@@ -139,8 +141,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     key = Key("DatabaseCluster", metadata["namespace"], metadata["name"])
     now = env.now()
     existing, lease = await asyncio.gather(owned(key, env), env.kube.get("Lease", key.namespace, key.name))
-    cluster = parse(resource)
-    refused = [] if accepted else refusals(cluster)
+    cluster = parse(with_version(resource, data_version(lease, existing.values())))
+    refused = [] if accepted else [*refusals(cluster), *version_conflicts(resource, cluster)]
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
     defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), _notes(lease))
@@ -173,7 +175,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         # Usually the Lease just changed while the agents were being queried.
         lease = await env.kube.get("Lease", key.namespace, key.name)
         problem = _store_lease(lease, view)
-    refused += volume_conflicts(blueprint, instances)
+    refused += volume_conflicts(blueprint, instances, upgraded=recorded_version(lease) is not None)
     view.architectures = await architecture.read_architectures(view, env)
     refused += [] if accepted else architecture.selector_conflicts(view)
     advice = filter(None, (larger_volumes(blueprint, instances), architecture.mixed_advice(view)))

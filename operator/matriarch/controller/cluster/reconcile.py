@@ -22,6 +22,7 @@ from matriarch.controller.cluster.status import refuse, report
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import restarts_held_until
+from matriarch.controller.major_upgrade.reconcile import advance_upgrade
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import client_access
@@ -71,6 +72,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         view.facts = replace(view.facts, restarts_held_until=held_until)
     plan = decide(view.facts, view.now)
     plan = replace(plan, verdict=rollout.note_hold(view.facts, plan.verdict))
+    plan = await advance_upgrade(resource, view, plan, env)
     try:
         if (without := await archive_key.ensure(view, env)) is not None:
             plan = archive_key.postpone_archiving(plan, view)

@@ -19,6 +19,7 @@ from matriarch.decide.conditions import LOSS_SEEN
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
+from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.members import PARENT_LABEL
@@ -185,10 +186,19 @@ def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
     )
 
 
-def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]:
+def version_conflicts(resource: Object, cluster: DatabaseCluster) -> list[str]:
+    """Return an error if the resource asks for a lower version than `cluster`, which has the version of the data."""
+    wanted, found = str(resource["spec"].get("version")), cluster.spec.version
+    if wanted not in VERSIONS or found is None or int(wanted) >= int(found):
+        return []
+    return [f"spec.version: the volumes hold data of PostgreSQL {found}, which {wanted} cannot read; set that version"]
+
+
+def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...], *, upgraded: bool = False) -> list[str]:
     """Return the errors of a spec that conflicts with the existing volumes.
 
     The CRD schema only validates updates of one resource, so it misses a resource that is recreated over old volumes.
+    `upgraded` means that the Lease records the version, which the PVCs then follow.
     """
     found = [
         f"spec.engine: PVC {i.name} holds a SQLite database; set engine: sqlite, or give the cluster another name"
@@ -196,7 +206,7 @@ def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...]) -> list[str]
         if i.claim is not None and i.claim.sqlite
     ]
     other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {b.defaults.version}
-    if other:
+    if other and not upgraded:
         found.append(
             f"spec.version: the volumes hold data of PostgreSQL {', '.join(sorted(other))}, "
             f"which {b.defaults.version} cannot read; set that version"

@@ -31,7 +31,7 @@ from matriarch.kube.errors import NotFound
 from matriarch.resources import names
 from matriarch.resources.archive import keys as archive_keys
 
-_OTHERS = frozenset({"autoscaling", "backup", "comparison", "objectives"})  # other field managers write these
+_OTHERS = frozenset({"autoscaling", "backup", "comparison", "majorUpgrade", "objectives"})  # other managers' fields
 _VOLATILE = ("lsn", "lagBytes", "lagSeconds", "summariesBehindBytes")
 OWN_CONDITIONS = frozenset(
     {

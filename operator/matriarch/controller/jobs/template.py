@@ -60,7 +60,7 @@ def job_template(
     )
     tls, password = _credentials(kind, context)
     scheduling = cluster.spec.scheduling if cluster else None
-    physical = kind.task == "recover" or (isinstance(payload, DrillTask) and payload.method == "physical")
+    physical = kind.task in ("recover", "upgrade") or (isinstance(payload, DrillTask) and payload.method == "physical")
     architecture = job_selector(cluster) if physical and cluster is not None else {}
     return JobTemplate(
         name=name,

@@ -52,6 +52,10 @@ async def _suspension(view: ClusterView, env: Env) -> str:
     assert view.lease is not None
     assert view.lease.state.filling is not None
     uid = view.lease.state.filling.restore
+    if view.lease.state.filling.is_upgrade:
+        upgrade = view.blueprint.cluster.status.major_upgrade
+        running = upgrade is not None and (upgrade.id, upgrade.phase) == (uid, "Running")
+        return "" if running else "The major upgrade has ended before its commit point."
     restores = await env.kube.list("Restore", view.blueprint.namespace)
     found = next((r for r in restores if r["metadata"]["uid"] == uid), None)
     if found is None or found["metadata"].get("deletionTimestamp"):

@@ -124,7 +124,7 @@ async def lift_hold(env: Env, context: BackupContext, restore: Restore) -> None:
         return
     state = lease_changes.mark_restored(read.state, restore.metadata.uid)
     notes = {names.DELETION_POLICY: context.defaults.deletion_policy} if read.state.epoch == 0 else {}
-    await _swap(env, found, read.state, state, notes)
+    await replace_lease(env, found, read.state, state, notes)
 
 
 async def suspend(env: Env, context: BackupContext, restore: Restore, instance: str) -> None:
@@ -146,10 +146,13 @@ async def suspend(env: Env, context: BackupContext, restore: Restore, instance: 
         state = lease_changes.suspended(read.state, restore.metadata.uid, instance)
     except ValueError as error:
         raise Refused(f"{error}. Nothing was changed.", reason="NotInPlace") from None
-    await _swap(env, found, read.state, state, {})
+    await replace_lease(env, found, read.state, state, {})
 
 
-async def _swap(env: Env, found: Object, before: LeaseState, after: LeaseState, notes: Mapping[str, str]) -> None:
+async def replace_lease(
+    env: Env, found: Object, before: LeaseState, after: LeaseState, notes: Mapping[str, str]
+) -> None:
+    """Write a new state and further annotations in one compare-and-swap. Raises Conflict."""
     metadata, text = found["metadata"], lease_codec.encode(lease_changes.revised(before, after))
     annotations = {**(metadata.get("annotations") or {}), lease_codec.ANNOTATION: text, **notes}
     await env.kube.replace({**found, "metadata": {**metadata, "annotations": annotations}})

@@ -199,14 +199,11 @@ def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action
     if (last := terminating_pvcs.verdict(facts)) is not None:
         # Keep the Pods. The Restore then reports that the instances do not stop, and no data is lost.
         return Plan(tuple(news), last, memory, SOON * 2)
-    name, actions = facts.restore_name, [*news]
+    hold, name, actions = facts.lease.filling if facts.lease else None, facts.restore_name, [*news]
+    why = "PostgreSQL is being upgraded" if hold and hold.is_upgrade else f"Restore {name} is replacing the data"
     there = [i for i in facts.instances if i.pod is not None]
     first = [i for i in there if i.name == facts.holder] or there
-    actions += [
-        DeletePod(i.name, i.pod.uid, f"Restore {name} is replacing the data")
-        for i in first
-        if i.pod is not None and not i.pod.terminating
-    ]
+    actions += [DeletePod(i.name, i.pod.uid, why) for i in first if i.pod is not None and not i.pod.terminating]
     message = f"Restore {name} is preparing the data that will replace this cluster's data; no instance runs meanwhile."
     return Plan(tuple(actions), Verdict(Readiness.WORKING, "Restoring", message), memory, SOON)
 
@@ -233,12 +230,13 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
 
 
 def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
-    """Remove the hold of a Restore that will not deliver its data."""
+    """Remove the hold of a Restore or major upgrade that will not deliver its data."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
     message = f"{facts.restore_problem} Nothing was replaced: {facts.desired.cluster} keeps its existing data."
-    actions = (*news, Resume(facts.lease.filling.restore), Announce("RestoreGivenUp", message, warning=True))
-    return Plan(actions, Verdict(Readiness.WORKING, "RestoreGivenUp", message), memory, SOON)
+    reason = "UpgradeRolledBack" if facts.lease.filling.is_upgrade else "RestoreGivenUp"
+    actions = (*news, Resume(facts.lease.filling.restore), Announce(reason, message, warning=True))
+    return Plan(actions, Verdict(Readiness.WORKING, reason, message), memory, SOON)
 
 
 def _blocked(facts: ClusterSnapshot) -> Verdict | None:

@@ -68,6 +68,14 @@ class Loss:
 
 UNKNOWN = WalPosition(0, 0)
 
+UPGRADE_PREFIX = "upgrade-"
+"""A major upgrade replaces the data as an in-place Restore does. Its ID has this prefix, and stands for the UID."""
+
+
+def describe_hold(uid: str) -> str:
+    """Return the name, for messages, of the Restore or major upgrade with this UID."""
+    return f"major {uid}" if uid.startswith(UPGRADE_PREFIX) else f"Restore {uid}"
+
 
 @dataclass(frozen=True, slots=True)
 class RestoreHold:
@@ -82,6 +90,14 @@ class RestoreHold:
     restore: str
     done: bool = False
     epoch: int = 0
+
+    @property
+    def is_upgrade(self) -> bool:
+        return self.restore.startswith(UPGRADE_PREFIX)
+
+    @property
+    def owner(self) -> str:
+        return describe_hold(self.restore)
 
 
 @dataclass(frozen=True, slots=True)

@@ -195,35 +195,33 @@ def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
 def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
     """Return the step during an in-place Restore: all instances stop, then one starts on the restored data."""
     if f.server != "stopped":
-        return Step("halt", f"Restore {filling.restore} is replacing the data")
+        return Step("halt", f"{filling.owner} is replacing the data")
     if not filling.done:
-        return Step("wait", f"Restore {filling.restore} is preparing new data; the current data is kept")
+        return Step("wait", f"{filling.owner} is preparing new data; the current data is kept")
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} starts first, on the data from Restore {filling.restore}")
+        return Step("wait", f"{lease.bootstrap} starts first, on the data from {filling.owner}")
     if f.current_restore == filling.restore:
         if f.data == "primary":
             return Step("record-bootstrap", "the restored data exists but is not recorded in the Lease yet")
-        return Step(
-            "wait", f"the data from Restore {filling.restore} is in state {f.data} and needs manual intervention"
-        )
+        return Step("wait", f"the data from {filling.owner} is in state {f.data} and needs manual intervention")
     if filling.restore not in f.staged_restores:
-        return Step("wait", f"the data from Restore {filling.restore} is missing from this volume")
+        return Step("wait", f"the data from {filling.owner} is missing from this volume")
     if not f.lease_fresh:
         return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
-    return Step("exchange", f"switching to the data from Restore {filling.restore}")
+    return Step("exchange", f"switching to the data from {filling.owner}")
 
 
 def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
     """Return the step for a volume whose data an in-place Restore replaced on purpose. It is re-cloned."""
     if f.server != "stopped":
-        return Step("depose", f"a Restore replaced database system {f.system_identifier}")
+        return Step("depose", f"a Restore or upgrade replaced database system {f.system_identifier}")
     if not f.lease_fresh:
         return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if lease.holder is None or lease.holder.instance == f.instance:
         return Step(
             "wait", "the volume holds data from before a Restore, but the Lease names it as the restored volume"
         )
-    return Step("clone", f"a Restore replaced database system {f.system_identifier}")
+    return Step("clone", f"a Restore or upgrade replaced database system {f.system_identifier}")
 
 
 def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:

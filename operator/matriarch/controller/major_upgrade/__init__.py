@@ -1,0 +1,1 @@
+"""Upgrade a cluster in place when `spec.version` is raised."""

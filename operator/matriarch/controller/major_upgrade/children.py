@@ -1,0 +1,104 @@
+"""Build the Jobs and Backups of a major upgrade."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.cluster.major_upgrade import UpgradeRehearsal
+from matriarch.api.quantities import quantity
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import context as backup_context
+from matriarch.controller.backup import store
+from matriarch.controller.cluster.view import ClusterView
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import job_template
+from matriarch.controller.schedule.drill_job import drill_volume
+from matriarch.decide.major_upgrade.facts import Step, Upgrade
+from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.spec import ServerSpec
+from matriarch.jobs.upgrade_spec import UpgradeTask
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.drill_job import FOLDER, DrillJobTemplate, drill_job
+from matriarch.resources.job import DEADLINE, MEMBER_PATH, job
+
+LEAST_DEADLINE = 1800
+"""Seconds after which an upgrade returns to the old version, unless four times its rehearsal is longer."""
+_SUFFIXES = {
+    Step.CHECK: "check",
+    Step.BACK_UP: "before",
+    Step.REHEARSE: "try",
+    Step.UPGRADE: "run",
+    Step.BACK_UP_AGAIN: "after",
+}
+
+
+def child_name(cluster: str, upgrade: Upgrade, step: Step) -> str:
+    """Return a name such as `orders-upgrade-1a2b3c-before`. It fits in 63 characters."""
+    return f"{cluster}-{upgrade.id}-{_SUFFIXES[step]}"
+
+
+def backup_manifest(view: ClusterView, upgrade: Upgrade) -> Object:
+    """Return the physical Backup of the current step, beside the WAL archive. It has no owner, so that it stays."""
+    b = view.blueprint
+    archive = b.defaults.wal_archive
+    return {
+        "kind": "Backup",
+        "metadata": {
+            "name": child_name(b.name, upgrade, upgrade.step),
+            "namespace": b.namespace,
+            "labels": {names.BACKUP_OF_LABEL: b.name},
+        },
+        "spec": {"cluster": b.name, "method": "physical", **({"store": archive.name} if archive else {})},
+    }
+
+
+async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
+    """Return the Job of the current step, in the image of the new version. Raises Refused."""
+    b, primary = view.blueprint, view.facts.holder
+    context = await backup_context.gather(b.namespace, b.name, env)
+    name = child_name(b.name, upgrade, upgrade.step)
+    image = b.cluster.spec.image or env.settings.postgres_images[upgrade.to_version]
+    task = UpgradeTask(
+        action="upgrade",
+        upgrade_id=upgrade.id,
+        source=int(upgrade.from_version),
+        target=int(upgrade.to_version),
+        volume=MEMBER_PATH,
+    )
+    if upgrade.step is Step.CHECK:
+        # This Job runs on the primary's node, so the image is there before the database stops.
+        server = ServerSpec(hosts=(names.write_host(b.name, b.namespace),))
+        task = replace(task, action="check")
+        template = job_template(env, context, None, task, name=name, owner=view.resource, server=server)
+        return job(replace(template, image=image, account=None, member=primary, deadline=LEAST_DEADLINE))
+    if upgrade.step is Step.UPGRADE:
+        template = job_template(env, context, None, task, name=name, owner=view.resource)
+        limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources else None) or {}
+        memory = max(template.memory, str(limits.get("memory", template.memory)), key=quantity)
+        deadline = max(LEAST_DEADLINE, 4 * (upgrade.rehearsal_seconds or 0))
+        return job(replace(template, image=image, account=None, fills=primary, memory=memory, deadline=deadline))
+
+    before = child_name(b.name, upgrade, Step.BACK_UP)
+    backup = next((Backup.model_validate(o) for o in context.backups if o["metadata"]["name"] == before), None)
+    location = store.location_of(backup) if backup is not None else None
+    if backup is None or location is None:
+        raise Refused(f"Backup {before} was deleted before the rehearsal.")
+    copy = DrillTask(
+        backup=backup.status.backup_name or "",
+        method="physical",
+        folder=FOLDER,
+        manifest_sha256=backup.status.manifest_sha256,
+        allow_unencrypted=location.key is None,
+    )
+    task = replace(task, action="rehearse", volume="", copy=copy)
+    template = job_template(env, context, location, task, name=name, owner=view.resource)
+    settings = b.cluster.spec.upgrade_rehearsal or UpgradeRehearsal()
+    drill = DrillJobTemplate(
+        timeout=DEADLINE,
+        volume=drill_volume(settings.storage, backup),
+        requests=(settings.resources.requests if settings.resources else None) or {},
+        limits=(settings.resources.limits if settings.resources else None) or {},
+    )
+    return drill_job(replace(template, image=image), drill)

@@ -1,0 +1,103 @@
+"""Gather the facts of a major upgrade from the cluster's view, and from the Job or Backup of the current step."""
+
+from __future__ import annotations
+
+import secrets
+from dataclasses import replace
+
+from pydantic import TypeAdapter
+from pydantic.alias_generators import to_camel
+
+from matriarch.api.cluster.major_upgrade import MajorUpgradeStatus
+from matriarch.controller.cluster.hibernation import find_job_using_database
+from matriarch.controller.cluster.spec import findings, skips_library_check
+from matriarch.controller.cluster.view import ClusterView
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import read_job
+from matriarch.controller.jobs.status import ABSENT, JobStatus
+from matriarch.controller.maintenance.windows import restarts_held_until
+from matriarch.controller.major_upgrade.children import child_name
+from matriarch.decide.ha.lease import UPGRADE_PREFIX
+from matriarch.decide.major_upgrade.facts import (
+    BACKUP_STEPS,
+    JOB_STEPS,
+    RETRY_ANNOTATION,
+    BackupFacts,
+    Phase,
+    Step,
+    Upgrade,
+    UpgradeFacts,
+)
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.resources.members import PARENT_LABEL
+
+_UPGRADE = TypeAdapter(Upgrade)
+
+
+def from_status(status: MajorUpgradeStatus | None) -> Upgrade | None:
+    return _UPGRADE.validate_python(status.model_dump(by_alias=False)) if status is not None else None
+
+
+def to_status(upgrade: Upgrade) -> dict[str, object]:
+    fields = _UPGRADE.dump_python(upgrade, mode="json", exclude_none=True)
+    return {to_camel(name): value for name, value in fields.items()}
+
+
+async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: Env) -> tuple[UpgradeFacts, JobStatus]:
+    b, cluster = view.blueprint, view.facts
+    upgrade, lease = from_status(b.cluster.status.major_upgrade), cluster.lease
+    step = upgrade.step if upgrade is not None and upgrade.phase is Phase.RUNNING else None
+    primary = cluster.get(cluster.holder) if cluster.holder is not None else None
+    hold = lease.filling if lease is not None and lease.suspended else None
+    facts = UpgradeFacts(
+        now=view.now.replace(microsecond=0),
+        data_version=b.defaults.version,
+        spec_version=spec_version,
+        upgrade=upgrade,
+        new_id=UPGRADE_PREFIX + secrets.token_hex(3),
+        retry=b.cluster.metadata.annotations.get(RETRY_ANNOTATION, "")[:256] or None,
+        refusal=_refusal(view, spec_version, env),
+        cluster=verdict,
+        healthy=verdict.standing is Readiness.READY and cluster.serving and not cluster.desired.hibernate,
+        held_epoch=hold.epoch if hold is not None and upgrade is not None and hold.restore == upgrade.id else None,
+        primary_has_pod=primary is not None and primary.pod is not None,
+        primary_runs=primary is not None and primary.agent is not None and primary.agent.role == "primary",
+    )
+    job = ABSENT
+    if upgrade is None or step is None:
+        return facts, job
+    if step in JOB_STEPS:
+        job = await read_job(env, b.namespace, child_name(b.name, upgrade, step), b.cluster.metadata.uid, view.now)
+        facts = replace(facts, job=job.job, result=job.result)
+    elif step in BACKUP_STEPS:
+        facts = replace(facts, backup=await _read_backup(env, b.namespace, child_name(b.name, upgrade, step)))
+    elif step in (Step.WAIT, Step.STOP):
+        busy = cluster.closed_for or await find_job_using_database(b, env)
+        facts = replace(facts, busy=busy, window_opens=await restarts_held_until(env, b.namespace, b.name, view.now))
+    return facts, job
+
+
+def _refusal(view: ClusterView, version: str, env: Env) -> str:
+    """Return why this cluster cannot be upgraded, as far as its spec shows."""
+    b = view.blueprint
+    if int(version) <= int(b.defaults.version):
+        return ""
+    if view.facts.follows:
+        return "A replica cluster cannot be upgraded: upgrade its source, and create it again."
+    if PARENT_LABEL in b.cluster.metadata.labels:
+        return "A member of a multi-primary or sharded cluster cannot be upgraded."
+    if b.cluster.spec.backup is None:
+        return "An upgrade is rehearsed on a backup: add a store to spec.backup."
+    if not (b.cluster.spec.image or env.settings.postgres_images.get(version)):
+        return f"This operator has no image for PostgreSQL {version}: add one to postgres.images in its Helm values."
+    invalid = findings(replace(b.defaults, version=version), own_image=skips_library_check(b.cluster))
+    return " ".join(f"On PostgreSQL {version}, {finding.message.rstrip('.')}." for finding in invalid)
+
+
+async def _read_backup(env: Env, namespace: str, name: str) -> BackupFacts | None:
+    found = await env.kube.get("Backup", namespace, name)
+    if found is None:
+        return None
+    status = found.get("status") or {}
+    message = next((c.get("message", "") for c in status.get("conditions") or () if c["type"] == "Ready"), "")
+    return BackupFacts(name=name, phase=status.get("phase", ""), message=message)

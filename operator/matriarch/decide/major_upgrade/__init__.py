@@ -1,0 +1,1 @@
+"""Decisions for major upgrades of PostgreSQL."""

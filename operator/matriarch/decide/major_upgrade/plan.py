@@ -1,0 +1,207 @@
+"""Decide the next step of a major upgrade. Pure.
+
+The cluster serves on the old version until `Stop`. The commit point is one Lease update at the end of `Upgrade`, which
+selects the new data and records its version. Until then the old data is unchanged: when an upgrade is no longer
+running, the cluster's own plan removes the hold from the Lease and starts the instances again.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+from matriarch.decide.jobs import JobState, why_failed
+from matriarch.decide.major_upgrade.facts import (
+    RETRY_ANNOTATION,
+    STOPPED_STEPS,
+    UPGRADED,
+    Action,
+    Phase,
+    Step,
+    Upgrade,
+    UpgradeFacts,
+    UpgradePlan,
+)
+from matriarch.decide.verdict import Readiness, Verdict
+
+POD_STARTS_WITHIN = timedelta(minutes=15)
+STOPPED_PATIENCE = timedelta(minutes=5)
+"""How long the primary's Pod may take to stop, and the Job's Pod to start, while the database is down."""
+START_PATIENCE = timedelta(minutes=30)
+"""How long the upgrade hides the cluster's own Stalled verdict, which counts the time since the upgrade began."""
+
+_ACTIVITY = {
+    Step.CHECK: "checking extensions and free space.",
+    Step.BACK_UP: "taking a backup.",
+    Step.REHEARSE: "rehearsing on a restored copy.",
+    Step.WAIT: "the rehearsal passed.",
+    Step.STOP: "stopping the instances.",
+    Step.UPGRADE: "running pg_upgrade.",
+    Step.START: "starting the primary and re-cloning the replicas.",
+    Step.BACK_UP_AGAIN: "taking the first backup of the new version.",
+}
+
+
+def plan_upgrade(facts: UpgradeFacts) -> UpgradePlan:
+    upgrade = facts.upgrade
+    if upgrade is None or upgrade.phase is not Phase.RUNNING:
+        return _idle(facts, upgrade)
+    if facts.data_version == upgrade.to_version:
+        return _after_commit(facts, upgrade)
+    if facts.spec_version != upgrade.to_version:
+        return _end(facts, upgrade, Phase.CANCELLED, "UpgradeCancelled", "spec.version was set back.")
+    if facts.refusal:
+        return _fail(facts, upgrade, "UpgradeRefused", facts.refusal)
+    match upgrade.step:
+        case Step.CHECK:
+            return _await_job(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, upgrade, Step.BACK_UP)
+        case Step.BACK_UP:
+            return _await_backup(facts, upgrade) or _after_first_backup(facts, upgrade)
+        case Step.REHEARSE:
+            rehearsed = replace(upgrade, rehearsal_seconds=int((facts.now - upgrade.step_started_at).total_seconds()))
+            return _await_job(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, rehearsed, Step.WAIT)
+        case Step.WAIT:
+            return _wait(facts, upgrade)
+        case Step.STOP:
+            return _stop(facts, upgrade)
+        case _:
+            return _convert(facts, upgrade)
+
+
+def _idle(facts: UpgradeFacts, last: Upgrade | None) -> UpgradePlan:
+    """Start an upgrade if the spec asks for one. A failed one is repeated only on request."""
+    failed = last if last is not None and last.phase is Phase.FAILED else None
+    if int(facts.spec_version) <= int(facts.data_version):
+        return UpgradePlan(replace(failed, phase=Phase.CANCELLED) if failed else last, facts.cluster)
+    if failed is not None and failed.to_version == facts.spec_version and failed.retry == facts.retry:
+        again = f"To try again, give the annotation {RETRY_ANNOTATION} a new value."
+        return UpgradePlan(last, _stalled(facts, "UpgradeFailed", f"{failed.message} {again}"))
+    if facts.refusal:
+        return UpgradePlan(last, _stalled(facts, "UpgradeRefused", facts.refusal))
+    if not facts.healthy:
+        return UpgradePlan(last, facts.cluster)
+    upgrade = Upgrade(
+        id=facts.new_id,
+        from_version=facts.data_version,
+        to_version=facts.spec_version,
+        started_at=facts.now,
+        step_started_at=facts.now,
+        retry=facts.retry,
+    )
+    return _working(facts, upgrade)
+
+
+def _stalled(facts: UpgradeFacts, reason: str, why: str) -> Verdict:
+    if facts.cluster.standing is not Readiness.READY:  # The cluster's own trouble is more urgent.
+        return facts.cluster
+    return Verdict(Readiness.STALLED, reason, f"The cluster stays on PostgreSQL {facts.data_version}. {why}")
+
+
+def _await_job(facts: UpgradeFacts, upgrade: Upgrade, patience: timedelta) -> UpgradePlan | None:
+    """Return None once the Job of the current step has succeeded."""
+    job = facts.job
+    if job is None:
+        return _working(facts, upgrade, action=Action.CREATE_JOB)
+    if job.state is JobState.FAILED:
+        return _fail(facts, upgrade, *why_failed(job, facts.result, "upgrade"))
+    if job.state is JobState.SUCCEEDED:
+        return None
+    if (job.pending or job.podless) and job.waiting and facts.now - upgrade.step_started_at > patience:
+        return _fail(facts, upgrade, "JobNotStarted", job.waiting)
+    return _working(facts, upgrade, job.waiting)
+
+
+def _await_backup(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan | None:
+    """Return None once the Backup of the current step has ended."""
+    if facts.backup is None:
+        return _working(facts, upgrade, action=Action.CREATE_BACKUP)
+    if facts.backup.phase in ("Complete", "Failed"):
+        return None
+    return _working(facts, upgrade, f"See Backup {facts.backup.name}.")
+
+
+def _backup_failure(facts: UpgradeFacts) -> str:
+    assert facts.backup is not None
+    return f"Backup {facts.backup.name} failed: {facts.backup.message}" if facts.backup.phase == "Failed" else ""
+
+
+def _after_first_backup(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
+    if failure := _backup_failure(facts):
+        return _fail(facts, upgrade, "BackupFailed", failure)
+    return _enter(facts, upgrade, Step.REHEARSE)
+
+
+def _wait(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
+    if facts.window_opens is not None:
+        plan = _working(facts, upgrade, f"The maintenance window opens at {facts.window_opens:%Y-%m-%d %H:%M %Z}.")
+        return replace(plan, verdict=replace(plan.verdict, standing=facts.cluster.standing))  # Deployments can go on.
+    if facts.busy or not facts.healthy:
+        return _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
+    return _enter(facts, replace(upgrade, stopped_at=facts.now), Step.STOP)
+
+
+def _stop(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
+    if facts.held_epoch is None:
+        if facts.busy or not facts.healthy:
+            return _enter(facts, replace(upgrade, stopped_at=None), Step.WAIT)
+        return _working(facts, upgrade, action=Action.HOLD)
+    if not facts.primary_has_pod:
+        return _enter(facts, replace(upgrade, epoch=facts.held_epoch), Step.UPGRADE)
+    if facts.now - upgrade.step_started_at > STOPPED_PATIENCE:
+        return _fail(facts, upgrade, "NotStopped", "The primary's Pod did not stop; check its node.")
+    return _working(facts, upgrade)
+
+
+def _convert(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
+    # Any primary that started since would have a higher epoch, and writes that the new data lacks.
+    if facts.held_epoch is None or facts.held_epoch != upgrade.epoch:
+        return _fail(facts, upgrade, "HoldLost", "The Lease no longer keeps the instances stopped.")
+    return _await_job(facts, upgrade, STOPPED_PATIENCE) or _working(facts, upgrade, action=Action.COMMIT)
+
+
+def _after_commit(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
+    if upgrade.step is Step.BACK_UP_AGAIN:
+        if waiting := _await_backup(facts, upgrade):
+            return waiting
+        done = f"Upgraded from PostgreSQL {upgrade.from_version} to {upgrade.to_version}."
+        if failure := _backup_failure(facts):
+            return _end(facts, upgrade, Phase.COMPLETE, "BackupFailed", f"{done} The old data is kept. {failure}")
+        return _end(facts, upgrade, Phase.COMPLETE, UPGRADED, done)
+    if upgrade.step is not Step.START:
+        return _enter(facts, upgrade, Step.START)
+    if facts.primary_runs and upgrade.primary_down_seconds is None and upgrade.stopped_at is not None:
+        upgrade = replace(upgrade, primary_down_seconds=int((facts.now - upgrade.stopped_at).total_seconds()))
+    return _enter(facts, upgrade, Step.BACK_UP_AGAIN) if facts.healthy else _working(facts, upgrade)
+
+
+def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: Step) -> UpgradePlan:
+    return _working(facts, replace(upgrade, step=step, step_started_at=facts.now))
+
+
+def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action: Action | None = None) -> UpgradePlan:
+    message = f"Upgrading to PostgreSQL {upgrade.to_version}: {_ACTIVITY[upgrade.step]} {detail}".strip()
+    verdict = Verdict(Readiness.WORKING, "Upgrading", message)
+    starting = upgrade.step is Step.START and facts.now - upgrade.step_started_at < START_PATIENCE
+    if starting and facts.cluster.reason != "StartingRestored":
+        verdict = replace(verdict, message=f"{message} {facts.cluster.message}")
+    elif not starting and upgrade.step not in STOPPED_STEPS and facts.cluster.standing is not Readiness.READY:
+        verdict = facts.cluster
+    return UpgradePlan(replace(upgrade, message=message[:1024]), verdict, action)
+
+
+def fail_upgrade(facts: UpgradeFacts, why: str) -> UpgradePlan:
+    """Return the plan for an upgrade whose Job or Backup could not be created."""
+    assert facts.upgrade is not None
+    if facts.data_version == facts.upgrade.to_version:
+        return _end(facts, facts.upgrade, Phase.COMPLETE, "BackupFailed", f"The old data is kept. {why}")
+    return _fail(facts, facts.upgrade, "ObjectRefused", why)
+
+
+def _fail(facts: UpgradeFacts, upgrade: Upgrade, reason: str, why: str) -> UpgradePlan:
+    message = f"The upgrade to {upgrade.to_version} failed in step {upgrade.step}: {why}"
+    return _end(facts, upgrade, Phase.FAILED, reason, message)
+
+
+def _end(facts: UpgradeFacts, upgrade: Upgrade, phase: Phase, reason: str, message: str) -> UpgradePlan:
+    ended = replace(upgrade, phase=phase, reason=reason, message=message[:1024])
+    return UpgradePlan(ended, _idle(facts, ended).verdict)

@@ -1,0 +1,118 @@
+"""The controller's side of a major upgrade, from the point where the instances stop, also if the controller dies."""
+
+import contextlib
+import json
+from dataclasses import replace
+
+import pytest
+
+from matriarch.controller.backup import context as backup_context
+from matriarch.controller.jobs.template import image
+from matriarch.controller.major_upgrade.reconcile import MANAGER
+from matriarch.controller.restore.physical import replace_lease
+from matriarch.decide.ha import lease_changes
+from matriarch.decide.ha.lease_codec import from_manifest
+from matriarch.decide.ha.member import Member
+from tests.apiserver.cluster_world import IMAGE, Dying, cluster_world
+
+__all__ = ["cluster_world"]
+
+IMAGE_18 = "localhost/matriarch/postgres-18:test"
+UPGRADE = "upgrade-1a2b3c"
+STORE = {"stores": [{"name": "disk", "local": {"size": "1Gi"}}]}
+
+
+@pytest.fixture
+async def world(cluster_world):
+    """A cluster that has run on 17, and whose spec now asks for 18."""
+    w = cluster_world
+    w.env = replace(w.env, settings=replace(w.env.settings, postgres_images={"17": IMAGE, "18": IMAGE_18}))
+    await w.create(backup=STORE)
+    await w.reconcile(2)
+    await w.bind_all()
+    await change_lease(w, lambda state: lease_changes.bootstrapped(state, Member("orders-1", "a"), "7001", "nonce"))
+    await w.reconcile()
+    await w.change(version="18")
+    return w
+
+
+async def change_lease(w, change):
+    found = await w.get("Lease", "orders")
+    state = from_manifest(found).state
+    await replace_lease(w.env, found, state, change(state), {})
+
+
+async def stop_for_upgrade(w):
+    """Run the upgrade from its step Stop until its Job exists."""
+    now = f"{w.env.now():%Y-%m-%dT%H:%M:%SZ}"
+    upgrade = {"id": UPGRADE, "fromVersion": "17", "toVersion": "18", "phase": "Running", "step": "Stop"}
+    status = {"majorUpgrade": upgrade | {"startedAt": now, "stepStartedAt": now}}
+    metadata = {"name": "orders", "namespace": w.namespace}
+    await w.kube.apply_status({"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager=MANAGER)
+    await change_lease(w, lambda state: lease_changes.suspended(state, UPGRADE))
+    await w.reconcile(4)
+    assert await w.kube.list("Pod", w.namespace) == []
+    (job,) = await w.kube.list("Job", w.namespace)
+    pod = job["spec"]["template"]["spec"]
+    assert pod["containers"][0]["image"] == IMAGE_18
+    assert {"name": "data", "persistentVolumeClaim": {"claimName": "orders-1"}} in pod["volumes"]
+
+
+async def end_job(w, *, succeeded):
+    now = f"{w.env.now():%Y-%m-%dT%H:%M:%SZ}"
+    kinds = ("SuccessCriteriaMet", "Complete") if succeeded else ("FailureTarget", "Failed")
+    status = {"startTime": now, "conditions": [{"type": kind, "status": "True"} for kind in kinds]}
+    status |= {"completionTime": now} if succeeded else {}
+    await w.kube.patch("Job", w.namespace, f"orders-{UPGRADE}-run", {"status": status}, subresource="status")
+
+
+async def assert_runs(w, version):
+    wanted = IMAGE_18 if version == "18" else IMAGE
+    assert [pod["spec"]["containers"][0]["image"] for pod in await w.kube.list("Pod", w.namespace)] == [wanted] * 3
+    assert json.loads((await w.get("ConfigMap", "orders-config"))["data"]["cluster.json"])["version"] == version
+    claim = await w.get("PersistentVolumeClaim", "orders-2")
+    assert claim["metadata"]["annotations"]["matriarch.dev/postgres-version"] == version
+    assert image(w.env, (await backup_context.gather(w.namespace, "orders", w.env)).cluster) == wanted
+    hold = from_manifest(await w.get("Lease", "orders")).state.filling
+    assert hold.done if version == "18" else hold is None
+
+
+async def test_a_lost_pod_returns_on_the_version_of_the_data(world):
+    await world.kube.delete("Pod", world.namespace, "orders-2")
+    await world.reconcile(2)
+    await assert_runs(world, "17")
+    assert "majorUpgrade" not in await world.status()  # No instance is ready.
+
+
+@pytest.mark.core
+@pytest.mark.parametrize(("succeeded", "version", "phase"), [(True, "18", "Running"), (False, "17", "Failed")])
+async def test_the_jobs_result_selects_the_version_although_the_controller_dies_after_every_write(
+    world, succeeded, version, phase
+):
+    await stop_for_upgrade(world)
+    await end_job(world, succeeded=succeeded)
+    for _ in range(25):
+        world.kube.dies_before = world.kube.changes + 2
+        with contextlib.suppress(Dying):
+            await world.reconcile()
+    world.kube.dies_before = None
+    await world.reconcile()
+    await assert_runs(world, version)
+    assert (await world.status())["majorUpgrade"]["phase"] == phase
+
+
+async def test_setting_the_version_back_deletes_the_job_and_starts_the_old_version(world):
+    await stop_for_upgrade(world)
+    await world.change(version="17")
+    await world.reconcile(3)
+    assert await world.kube.list("Job", world.namespace) == []
+    await assert_runs(world, "17")
+
+
+async def test_a_finished_job_is_not_committed_if_the_status_was_lost(world):
+    await stop_for_upgrade(world)
+    await end_job(world, succeeded=True)
+    lost = {"status": {"majorUpgrade": None}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", lost, subresource="status")
+    await world.reconcile(3)
+    await assert_runs(world, "17")
