@@ -62,9 +62,13 @@ TIME_ZONES = """\\
 '''
 
 
+def libraries_of(major: str) -> list[str]:
+    return [name for name in LOADED if name not in major_version(major).missing_extensions]
+
+
 def text(major: str = VERSIONS[0]) -> str:
     """The file's content, from a PostgreSQL that is started for it."""
-    loaded = [name for name in LOADED if name not in major_version(major).missing_extensions]
+    loaded = libraries_of(major)
     output = rootfs.ensure(major).run(["bash", "-c", _SCRIPT.format(libraries=",".join(loaded))])
     settings, zones = output.strip().split("\n--\n")
     version, *parameters = settings.splitlines()

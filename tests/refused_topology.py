@@ -24,6 +24,13 @@ TOPOLOGY: tuple[Bad, ...] = (
     _unsupported("pooler", {}, "a pooler follows a single primary"),
     _unsupported("tls", {"secretName": "own"}, "members verify each other by the cluster's own CA"),
     cluster(
+        "writers without pglogical",
+        {"version": "18", "replication": WRITERS},
+        "spec.version",
+        'multi-primary needs pglogical, which the image of PostgreSQL 18 lacks: use version "17", or set image to one'
+        " that has it",
+    ),
+    cluster(
         "writers without their mode",
         {"replication": {**SHARDED, "multiPrimary": {}}},
         "spec.replication.multiPrimary",

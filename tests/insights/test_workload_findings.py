@@ -21,7 +21,7 @@ from matriarch.insights.history import DAY, HOUR
 from matriarch.insights.postgresql.planner import open_planner
 from matriarch.insights.postgresql.source import ExtraMetrics, PostgresSource
 from tests.insights.workload_server import Postgres
-from tests.postgres.pgbox import eventually
+from tests.postgres.pgbox import POSTGRES_VERSION, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -43,7 +43,7 @@ class Clock:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Postgres]:
-    postgres = Postgres(rootfs.ensure(), tmp_path_factory.mktemp("primary"))
+    postgres = Postgres(rootfs.ensure(POSTGRES_VERSION), tmp_path_factory.mktemp("primary"))
     try:
         await postgres.create()
         await postgres.execute("CREATE DATABASE codepal OWNER app", "postgres", "postgres")
@@ -355,7 +355,7 @@ async def test_a_dropped_index_shows_as_a_regression(pg: Postgres) -> None:
 
 async def test_the_standbys_workload_counts(pg: Postgres, tmp_path: Path) -> None:
     await pg.execute("DROP INDEX idx_project_owner")
-    standby = Postgres(rootfs.ensure(), tmp_path / "standby")
+    standby = Postgres(rootfs.ensure(POSTGRES_VERSION), tmp_path / "standby")
     try:
         await standby.follow(pg, "orders-2-0123456789ab")
 

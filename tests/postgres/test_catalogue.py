@@ -13,6 +13,7 @@ from matriarch.postgres.config import catalogue_17
 from matriarch.postgres.config.catalogue import Parameter, catalogue
 from matriarch.postgres.config.parameters import validate
 from matriarch.postgres.config.reserved_parameters import OWNED
+from tests.postgres.pgbox import POSTGRES_VERSION
 
 if TYPE_CHECKING:
     from dev.rootfs import Rootfs
@@ -22,7 +23,7 @@ set -eu
 export PGDATA=/var/lib/matriarch/pgdata PGHOST=/tmp PGUSER=postgres
 initdb --no-instructions --auth=trust --username=postgres >/dev/null
 cat >> $PGDATA/postgresql.conf <<CONF
-shared_preload_libraries = '{",".join(generator.LOADED)}'
+shared_preload_libraries = '{",".join(generator.libraries_of(POSTGRES_VERSION))}'
 unix_socket_directories = '/tmp'
 listen_addresses = ''
 CONF
@@ -37,6 +38,7 @@ STRINGS = {
     "timezone_abbreviations": ["Default", "India", "Elsewhere"],
     "datestyle": ["iso", "iso, dmy", "SQL,mdy", "german, ymd, dmy", "nonsense"],
     "client_encoding": ["UTF8", "utf-8", "latin1", "LATIN10", "koi8r", "euc_jp", "win1252", "sjis", "utf9"],
+    "log_connections": ["", "on", "OFF", "tr", "all", "receipt, authorization", "on, receipt", "x"],
     "lc_messages": ["C", "C.UTF-8", "xx_XX"],
     "lc_monetary": ["C", "POSIX", "xx_XX"],
     "lc_time": ["C.utf8", "de_DE.UTF-8", "en_US.utf8", "zh_TW.UTF-8", "xx_XX"],
@@ -97,7 +99,7 @@ def _numbers(parameter: Parameter) -> list[str]:
 
 def _cases() -> list[Case]:
     cases = []
-    for name, parameter in catalogue("17").items():
+    for name, parameter in catalogue(POSTGRES_VERSION).items():
         match parameter.type:
             case "bool":
                 values = ["on", "OFF", "tr", "f", "y", "no", "1", "0", "o", "of", "", "2", "maybe"]
@@ -118,14 +120,14 @@ def test_our_verdict_on_a_value_is_postgresqls(pg_rootfs: Rootfs) -> None:
     lines = [f"ALTER SYSTEM SET {c.name} = '{c.value}';\n\\echo :ERROR" for c in cases]
     answers = pg_rootfs.run(["bash", "-c", SCRIPT], stdin="\n".join(lines) + "\n", timeout=300).split()
     assert len(answers) == len(cases)
-    known = catalogue("17")
+    known = catalogue(POSTGRES_VERSION)
     refused_by_us, missed_by_us = [], []
     for case, error in zip(cases, answers, strict=True):
         parameter = known[case.name]
         plain = parameter.problem(case.value) is None
         if error == "false" and not plain:
             refused_by_us.append(case)
-        if error == "true" and not validate({case.name: case.value}, "17"):
+        if error == "true" and not validate({case.name: case.value}, POSTGRES_VERSION):
             missed_by_us.append(case)
     assert not missed_by_us, "PostgreSQL refuses what we take"
     assert not refused_by_us, "we refuse what PostgreSQL takes"

@@ -83,7 +83,7 @@ async def restored_copy(
 
 
 async def _start(server: TemporaryServer, opened: OpenedManifest) -> None:
-    await server.create()
+    await server.create(opened.body.origin.major)
     extensions = {name for database in opened.details.databases for name in database.extensions}
     try:
         async with asyncio.timeout(_START_TIMEOUT):

@@ -24,6 +24,12 @@ This setting also limits origins, and a copy of the source does not start if it 
 _UNLOGGED = re.compile(r'could not create file "[^"]+": File exists')
 
 
+def origin_limits(major: int | None) -> dict[str, str]:
+    """Return the settings that allow `ORIGINS` replication origins. Since PostgreSQL 18 they have their own limit."""
+    own_limit = {"max_active_replication_origins": str(ORIGINS)} if major is not None and major >= 18 else {}
+    return {"max_replication_slots": str(ORIGINS), **own_limit}
+
+
 def unlogged_in_the_way(error_output: str) -> bool:
     """Return whether the log shows that recovery failed on a leftover file of an unlogged relation.
 

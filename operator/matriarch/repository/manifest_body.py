@@ -190,6 +190,10 @@ class Origin:
     server_version: str
     tool_version: str
 
+    @property
+    def major(self) -> int:
+        return int(self.server_version.split(".")[0])
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lineage:

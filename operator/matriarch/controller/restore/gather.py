@@ -118,6 +118,7 @@ async def facts(
         selects=seen.selects,
         workloads=seen.workloads,
         room=seen.pods.room,
+        other_version=_other_version(context, source, job_status) if mode is Mode.REPLACE else None,
         refused=seen.refused,
         left=_left(context, seen.hold),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
@@ -158,6 +159,20 @@ def _not_in_place(context: BackupContext, *, safety: bool) -> Verdict | None:
         "its spec.backup.stores, or restore into a new cluster."
     )
     return Verdict(Readiness.STALLED, "NoStore", message)
+
+
+def _other_version(context: BackupContext, source: RestoreSourceState, job_status: JobStatus) -> Verdict | None:
+    """Return why a physical backup cannot replace the cluster's data, if its major version differs."""
+    checked = job_status.report.backup if job_status.report is not None else None
+    backup_version = source.version or restore_source.major(checked.server_version if checked else None)
+    cluster_version = context.defaults.version if context.defaults is not None else None
+    if not backup_version or not cluster_version or backup_version == cluster_version:
+        return None
+    message = (
+        f"The physical backup is from PostgreSQL {backup_version}, but DatabaseCluster {context.name} runs "
+        f"{cluster_version}. Nothing was changed. Restore it into a new cluster, which gets the backup's version."
+    )
+    return Verdict(Readiness.STALLED, "VersionUnsupported", message)
 
 
 def _target(context: BackupContext) -> TargetFacts | None:

@@ -15,7 +15,9 @@ from matriarch.common.errors import Refused
 from matriarch.controller.restore.source import major
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
+from matriarch.postgres.config.parameters import validate
 from matriarch.postgres.config.preload import libraries
+from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL
 
@@ -48,7 +50,7 @@ def new_cluster_manifest(
     spec = _base(source, checked, sqlite=sqlite)
     spec.pop("tls", None)  # that certificate has the source cluster's names
     if physical:
-        spec["version"] = major(checked.postgres_version) or spec["version"]
+        _set_version(spec, major(checked.postgres_version) or spec["version"])
     if restore.spec.target.overrides is not None:
         apply_overrides(spec, restore.spec.target.overrides)
     if born := _acceptable(spec.pop("bootstrap", {})):
@@ -76,6 +78,14 @@ def new_cluster_manifest(
         },
         "spec": spec,
     }
+
+
+def _set_version(spec: dict[str, Any], version: str) -> None:
+    """Set the major version. If that changes it, drop the source's parameters that are invalid in this version."""
+    if version != spec["version"] and version in VERSIONS and "parameters" in spec:
+        invalid = {finding.parameter for finding in validate(spec["parameters"], version, own_image="image" in spec)}
+        spec["parameters"] = {name: value for name, value in spec["parameters"].items() if name not in invalid}
+    spec["version"] = version
 
 
 def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:

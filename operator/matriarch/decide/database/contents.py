@@ -11,6 +11,7 @@ from matriarch.decide.database.plan import Change, Pending, Plan, missing_role, 
 from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.postgres.managed_objects import INIT_MARK
 from matriarch.postgres.sql import literal, quote
+from matriarch.postgres.version import MAJOR_VERSIONS
 
 INIT_SUBJECT = "initSql"
 
@@ -98,8 +99,8 @@ def _extension_obstacle(
         return stalled(subject, "ExtensionRefused", f"A Database cannot have the extension {name}, because {why}.")
     found = facts.extensions.get(name)
     if found is None:
-        hint = "Its name in PostgreSQL is vector." if name == "pgvector" else "Correct the name, or use another image."
-        return stalled(subject, "ExtensionUnavailable", f"The cluster's image has no extension {name}. {hint}")
+        message = f"The cluster's image has no extension {name}. {_missing_extension_hint(name)}"
+        return stalled(subject, "ExtensionUnavailable", message)
     if extension.version not in (None, found.installed_version, *found.versions):
         message = (
             f"The cluster's image has no version {extension.version} of the extension {name}. It has "
@@ -119,6 +120,12 @@ def _extension_obstacle(
         )
         return stalled(subject, "SchemaTaken", message)
     return None
+
+
+def _missing_extension_hint(name: str) -> str:
+    if versions := [str(major) for major in MAJOR_VERSIONS if name in major.extensions]:
+        return f"Matriarch's images have it for PostgreSQL {' and '.join(versions)} (docs/postgresql-versions.md)."
+    return "Its name in PostgreSQL is vector." if name == "pgvector" else "Correct the name, or use another image."
 
 
 def _plan_extension(extension: Extension, owner: str, facts: DatabaseFacts) -> Plan:

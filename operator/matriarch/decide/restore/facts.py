@@ -262,6 +262,8 @@ class RestoreFacts:
     """Why it is not known yet what was committed up to the recovery target."""
     busy_heard: datetime | None = None
     """When `busy` last reported progress, or else when it started. Without `busy`, when the last backup ended."""
+    other_version: Verdict | None = None
+    """Set if an in-place Restore would put the files of another PostgreSQL major version into the cluster."""
     refused: str | None = None
     """A sentence that explains why the API server rejects the object that this step would create."""
     left: str = ""

@@ -144,8 +144,8 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
 
 def _obstacle(facts: RestoreFacts) -> Verdict | None:
     """Return a problem that may be fixed while the Restore waits, or that shows only once the source is known."""
-    if facts.source is not None:
-        return facts.source
+    if (verdict := facts.source or facts.other_version) is not None:
+        return verdict
     if facts.rival is not None:
         return wait("AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing.")
     # An incomplete Backup has no method yet. A SQLite restore keeps the replaced file.
@@ -183,6 +183,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
 
 def _verify(facts: RestoreFacts) -> RestorePlan:
     nothing = "Nothing was changed."
+    if facts.other_version is not None:  # without a Backup resource, only the check finds the version
+        return failed(facts, Step.VERIFY, facts.other_version.reason, facts.other_version.message)
     if facts.unsettled is not None and facts.source is None and facts.work.job is None and not facts.work.noted:
         return in_progress(facts, Step.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2))
     job = facts.work.job

@@ -330,6 +330,10 @@ class ServerFacts:
     superuser: bool
     replay_delay: float  # Seconds. 0 on a primary, and on a standby that has replayed all the WAL it received.
 
+    @property
+    def major(self) -> int:
+        return self.version_number // 10000
+
 
 async def read_server_facts(session: Session) -> ServerFacts:
     """Query the server facts that a manifest records and that a restore checks on its target."""

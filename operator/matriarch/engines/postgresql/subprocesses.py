@@ -37,6 +37,7 @@ _NAP = 0.0005  # seconds
 _NAPS = 8
 _QUOTES = re.compile("DETAIL:|CONTEXT:")
 """Error fields that may quote row data. A value in them can span several lines."""
+_VERSIONS_DIR = Path("/usr/lib/postgresql")
 
 
 class Subprocess:
@@ -51,17 +52,18 @@ class Subprocess:
         stdout: bool = False,
         files: Sequence[int] = (),
         group: bool = False,
+        major: int | None = None,
         on_line: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Start the tool.
 
         `files` are extra file descriptors to pass to it. Set `group` if it starts processes that must be killed with
-        it.
+        it. `major` is the preferred version of the tool.
         """
         self.tool, self._group = arguments[0], group
         try:
             self._process = subprocess.Popen(
-                [find_tool(self.tool), *arguments[1:]],
+                [find_tool(self.tool, major), *arguments[1:]],
                 env=dict(environment),
                 stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
                 stdout=subprocess.PIPE if stdout else subprocess.DEVNULL,
@@ -207,14 +209,27 @@ def _gather(fd: int) -> None:
         time.sleep(_NAP)
 
 
-def find_tool(tool: str) -> str:
+def data_major(pgdata: Path) -> int | None:
+    """Return the major version of a data directory, or None if PG_VERSION is missing or damaged."""
+    try:
+        return int((pgdata / "PG_VERSION").read_text())
+    except (OSError, ValueError):
+        return None
+
+
+def find_tool(tool: str, major: int | None = None) -> str:
     """Return the tool's path, searching PATH and then Debian's per-version directories, newest first.
+
+    Among the per-version directories, that of `major` wins, even if another one is on PATH.
 
     Raises Refused (VersionUnsupported).
     """
-    if (found := shutil.which(tool)) is not None:
+    found, matching = shutil.which(tool), _VERSIONS_DIR / str(major) / "bin" / tool
+    if (found is None or Path(found).is_relative_to(_VERSIONS_DIR)) and matching.exists():
+        return str(matching)
+    if found is not None:
         return found
-    folders = Path("/usr/lib/postgresql").glob("*/bin")
+    folders = _VERSIONS_DIR.glob("*/bin")
     for folder in sorted(folders, key=lambda p: (len(p.parent.name), p.parent.name), reverse=True):
         if (folder / tool).exists():
             return str(folder / tool)
@@ -224,14 +239,14 @@ def find_tool(tool: str) -> str:
     )
 
 
-def tool_version(tool: str) -> tuple[int, int]:
+def tool_version(tool: str, major: int | None = None) -> tuple[int, int]:
     """Return the tool's version, such as (17, 6) for `pg_dump (PostgreSQL) 17.6`.
 
     Raises Refused (VersionUnsupported).
     """
     try:
         text = subprocess.run(
-            [find_tool(tool), "--version"], capture_output=True, text=True, timeout=30, check=True
+            [find_tool(tool, major), "--version"], capture_output=True, text=True, timeout=30, check=True
         ).stdout
     except (OSError, subprocess.SubprocessError):
         raise Refused(

@@ -69,6 +69,7 @@ _FAILURES = {
     "55P03": "a table is locked",
     "57014": "timeout",
 }
+_HAS_HYPOPG = "SELECT true FROM pg_catalog.pg_available_extensions WHERE name = 'hypopg'"
 
 
 class Distribution(NamedTuple):
@@ -140,6 +141,9 @@ class Planner:
             await self._connection.execute("SET LOCAL lock_timeout = '4s'")  # Another report may be creating it.
             schema = await extension_schema(self._connection, "hypopg")
             if not schema:
+                if not await self._connection.fetchval(_HAS_HYPOPG):
+                    major = self._connection.get_server_version().major
+                    raise Refused(f"this installation of PostgreSQL {major} has no hypopg", reason="NoHypopg")
                 schema = "matriarch_hypopg"
                 await self._connection.execute(f"CREATE SCHEMA {schema}; CREATE EXTENSION hypopg SCHEMA {schema}")
             await self._connection.execute("SET TRANSACTION READ ONLY; SET LOCAL lock_timeout = '100ms'")

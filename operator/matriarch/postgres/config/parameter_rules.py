@@ -157,6 +157,24 @@ def _log_level(_: Parameter, value: str) -> str | None:
     return f"{value!r} hides the warning by which cancelled waits for replication are detected: use warning or lower"
 
 
+_CONNECTION_ASPECTS = _any_of("receipt", "authentication", "authorization", "setup_durations", "all")
+
+
+def _log_connections(parameter: Parameter, value: str) -> str | None:
+    """Check the list of aspects that this parameter has been since PostgreSQL 18. A boolean must be spelled in full."""
+    if parameter.type == "bool" or value.lower() in ("on", "off", "true", "false", "yes", "no", "1", "0"):
+        return None
+    return _CONNECTION_ASPECTS(parameter, value)
+
+
+def _io_method(_: Parameter, value: str) -> str | None:
+    return "the Pod's seccomp profile blocks io_uring: use worker or sync" if value.lower() == "io_uring" else None
+
+
+def _io_concurrency(parameter: Parameter, value: str) -> str | None:
+    return None if _whole(parameter, value) else "0 is not allowed: use -1 to let PostgreSQL choose, or 1 or more"
+
+
 def _per_transaction(_: Parameter, __: str) -> str | None:
     return "it applies to a single transaction and cannot be set globally: use the parameter that begins with default_"
 
@@ -169,11 +187,14 @@ _CHECKS: Mapping[str, Check] = {
     "datestyle": _date_style,
     "debug_io_direct": _any_of("data", "wal", "wal_init"),
     "default_table_access_method": _access_method,
+    "io_max_concurrency": _io_concurrency,
+    "io_method": _io_method,
     "lc_messages": _locale,
     "lc_monetary": _locale,
     "lc_numeric": _locale,
     "lc_time": _locale,
     "local_preload_libraries": _none,
+    "log_connections": _log_connections,
     "log_min_messages": _log_level,
     "log_timezone": _zone,
     "max_stack_depth": _stack,

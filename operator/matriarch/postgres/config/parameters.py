@@ -14,8 +14,10 @@ from decimal import Decimal
 
 from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
 from matriarch.postgres.config.parameter_rules import special_problem
+from matriarch.postgres.config.preload import libraries
 from matriarch.postgres.config.reserved_parameters import OWNED, refusal
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
+from matriarch.postgres.version import major_version
 
 __all__ = ["OWNED", "Change", "Finding", "catalogue", "change", "merge", "needs_restart", "validate"]
 
@@ -103,12 +105,20 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
         )
     problem = (
         parameter.problem(value)
+        or (None if own_image else _missing_library(lower, value, version))
         or special_problem(parameter, value, own_image=own_image)
         or _plain(lower, value)
         or _limit(parameter, value)
     )
     if problem:
         return Finding(name, "InvalidParameter", f"parameter {name}: {problem}")
+    return None
+
+
+def _missing_library(name: str, value: str, version: str) -> str | None:
+    missing = major_version(version).missing_extensions if name.endswith("_preload_libraries") else frozenset()
+    if absent := [library for library in libraries(value) if library in missing]:
+        return f"the image of PostgreSQL {version} has no {absent[0]}: remove it, or set spec.image to one that has it"
     return None
 
 
@@ -163,9 +173,10 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
                 f" superuser_reserved_connections and reserved_connections take {reserved}: raise it or lower those",
             )
         )
+    workers = "autovacuum_worker_slots" if "autovacuum_worker_slots" in known else "autovacuum_max_workers"
     processes = (
         connections
-        + number("autovacuum_max_workers", 3)
+        + number(workers, 16 if workers == "autovacuum_worker_slots" else 3)
         + sum(number(name, SHARED_DEFAULTS[name]) for name in ("max_worker_processes", "max_wal_senders"))
     )
     if processes > MAX_PROCESSES:
@@ -173,7 +184,7 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
             Finding(
                 "max_connections",
                 "InvalidParameter",
-                "parameter max_connections: with autovacuum_max_workers, max_worker_processes and "
+                f"parameter max_connections: with {workers}, max_worker_processes and "
                 f"max_wal_senders it adds up to {processes} processes, and PostgreSQL allows at most "
                 f"{MAX_PROCESSES}: lower them",
             )

@@ -31,6 +31,7 @@ SHARED_DEFAULTS = {
 
 # Limits on objects stored in the data directory. PostgreSQL does not start if more exist than the limit allows.
 _HOLDING = {"max_replication_slots": 32}
+_ORIGINS = "max_active_replication_origins"
 
 # Settings fixed by the protocol or the container. `matriarch.postgres.config.reserved_parameters` has the reasons shown
 # to users who try to set them.
@@ -175,6 +176,9 @@ def render_main(
         if re.fullmatch(r"\s*0+\s*[a-zA-Z]*\s*", values.get(name, "")):
             del values[name]
     values.update(_shared(settings.parameters, floors or {}))
+    if floors and _ORIGINS in floors:  # PostgreSQL 18: by default, as many as on 17, where the slots' limit applies
+        desired = _integer(values.get(_ORIGINS), int(values["max_replication_slots"]))
+        values[_ORIGINS] = str(max(desired, floors[_ORIGINS]))
     values.update(_OWNED)
     values.update(_ARCHIVE[settings.archive])
     if not settings.use_archive_timeout:

@@ -144,7 +144,7 @@ def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
     body = SimpleNamespace(id="b", physical=physical, finished="2026-03-01T02:00:00.000Z", suspect=False, origin=origin)
     monkeypatch.setattr(recovery_plan.physical_restore, "find", lambda *_: SimpleNamespace(body=body))
     monkeypatch.setattr(recovery_plan.unpacking, "merge_chain", lambda *_: None)
-    monkeypatch.setattr(recovery_plan, "_same_version", lambda _: None)
+    monkeypatch.setattr(recovery_plan, "_same_version", lambda *_, **__: None)
     there = Archive(histories={}, segments={(1, number): NOW for number in archived})
     monkeypatch.setattr(recovery_plan, "read_archive", lambda *_: there)
     found = recovery_plan.plan_recovery(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))

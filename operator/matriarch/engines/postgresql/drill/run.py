@@ -209,7 +209,7 @@ async def _load(
 ) -> checks.ContentSummary:
     """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
     clock.step("Loading")
-    await place.create()
+    await place.create(opened.body.origin.major)
     extensions = {name for database in opened.details.databases for name in database.extensions}
     await place.start([name for name in AT_START if name in extensions])
     wanted = RestoreTask(

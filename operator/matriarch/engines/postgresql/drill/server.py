@@ -18,9 +18,9 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.drill.settings import HBA, PORT, last_log_error, settings
 from matriarch.engines.postgresql.server import Server, restore_parameters
-from matriarch.engines.postgresql.subprocesses import find_tool
+from matriarch.engines.postgresql.subprocesses import data_major, find_tool
 from matriarch.postgres.controldata import parse_controldata
-from matriarch.postgres.restore_marker import unlogged_in_the_way
+from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 
 LOOK_EVERY = 0.2  # Seconds between polls.
 STOP_WITHIN = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
@@ -55,11 +55,14 @@ class TemporaryServer:
         where = {"host": str(self.sockets), "port": str(PORT), "user": "postgres", "dbname": "postgres"}
         return Server(where, parameters=restore_parameters(_VERSION))
 
-    async def create(self) -> None:
-        """Create an empty data directory for a logical backup. Raises Unavailable (TargetUnavailable)."""
+    async def create(self, major: int | None = None) -> None:
+        """Create an empty data directory for a logical backup, of the version `major` if that is installed.
+
+        Raises Unavailable (TargetUnavailable).
+        """
         arguments = ["-D", str(self.data), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k",
                      "--no-instructions"]  # fmt: skip
-        await asyncio.to_thread(self._tool, "initdb", arguments)
+        await asyncio.to_thread(self._tool, "initdb", arguments, major)
 
     async def start(self, preload: Sequence[str] = ()) -> None:
         """Start the server and wait until it accepts writes, after any recovery. The caller must set a timeout.
@@ -74,16 +77,21 @@ class TemporaryServer:
             await self._start(preload)
 
     async def _start(self, preload: Sequence[str]) -> None:
-        control = parse_controldata(await asyncio.to_thread(self._tool, "pg_controldata", ["-D", str(self.data)]))
+        major = data_major(self.data)
+        control = parse_controldata(
+            await asyncio.to_thread(self._tool, "pg_controldata", ["-D", str(self.data)], major)
+        )
         hba = HBA if self.loopback_role is None else f'{HBA}host all "{self.loopback_role}" 127.0.0.1/32 trust\n'
         for name, text in (("drill.conf", ""), ("hba", hba), ("ident", "")):
             (self.folder / name).write_text(text)
         self.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
         prepared = control.critical.get("max_prepared_transactions", 0)
         chosen = settings(str(self.sockets), str(self.folder / "hba"), str(self.folder / "ident"), prepared, preload)
+        chosen = {**chosen, **origin_limits(major)}
         if self.loopback_role is not None:
             chosen = {**chosen, "listen_addresses": "127.0.0.1"}
-        arguments = [find_tool("postgres"), "-D", str(self.data), "-c", f"config_file={self.folder / 'drill.conf'}"]
+        program = find_tool("postgres", major)
+        arguments = [program, "-D", str(self.data), "-c", f"config_file={self.folder / 'drill.conf'}"]
         for name, value in chosen.items():
             arguments += ["-c", f"{name}={value}"]
         with (self.folder / "log").open("ab") as log:
@@ -145,10 +153,10 @@ class TemporaryServer:
                 process.wait(within)
                 return
 
-    def _tool(self, name: str, arguments: list[str]) -> str:
+    def _tool(self, name: str, arguments: list[str], major: int | None) -> str:
         environment = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)}
         pipe = subprocess.PIPE
-        program = find_tool(name)
+        program = find_tool(name, major)
         try:
             with self._starting:
                 if self._stopped:

@@ -37,7 +37,7 @@ from matriarch.engines.postgresql.server import (
     choose_server,
     read_server_facts,
 )
-from matriarch.engines.postgresql.subprocesses import tool_version
+from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
 from matriarch.jobs.spec import BackupTask, Prefer
 from matriarch.repository import catalog, manifest_reader, names, ownership
 from matriarch.repository.completion import Marker, complete, discard
@@ -81,15 +81,15 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     name = _name(task)
     if task.name is not None and (done := await asyncio.to_thread(_finished, request, name)) is not None:
         return done, done.body.warnings
-    version = await asyncio.to_thread(tool_version, "pg_dump")
+    find_tool("pg_dump")
     try:
-        opened = await _try(request, name, version, request.prefer)
+        opened = await _try(request, name, request.prefer)
     except Unavailable as error:
         # A standby cancels queries that conflict with recovery, so retry on the primary.
         if error.reason != Reason.SOURCE_CHANGED or request.prefer != "standby":
             raise
         request.tracker.note = "the standby interrupted the dump; retrying on the primary"
-        opened = await _try(request, name, version, "primary")
+        opened = await _try(request, name, "primary")
     return opened, opened.body.warnings
 
 
@@ -138,12 +138,12 @@ def is_whole(store: Store, wanted: DataObject) -> bool:
     return Header.parse(head[:length]).object_id == wanted.object_id
 
 
-async def _try(request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer) -> OpenedManifest:
+async def _try(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
     if request.task.form == "plain":
-        return await _attempt(request, name, version, prefer)
+        return await _attempt(request, name, prefer)
     name = names.attempt_of(name)  # Each attempt gets its own directory, so two attempts never collide.
     try:
-        return await _attempt(request, name, version, prefer)
+        return await _attempt(request, name, prefer)
     except BaseException:
         # Delete this attempt's objects now. If the process is killed instead, the sweep deletes them.
         with contextlib.suppress(MatriarchError):
@@ -151,9 +151,7 @@ async def _try(request: BackupRequest, name: BackupName, version: tuple[int, int
         raise
 
 
-async def _attempt(
-    request: BackupRequest, name: BackupName, version: tuple[int, int], prefer: Prefer
-) -> OpenedManifest:
+async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
     store, task, tracker = request.store, request.task, request.tracker
     server = await choose_server(request.servers, prefer)
     session = await server.connect()
@@ -170,7 +168,8 @@ async def _attempt(
                 roles = await dump_roles(session)
     finally:
         await session.close(timeout=5)
-    if version[0] < facts.version_number // 10000:
+    version = await asyncio.to_thread(tool_version, "pg_dump", facts.major)
+    if version[0] < facts.major:
         raise Refused(
             f"pg_dump is version {version[0]}, but the server runs {facts.version}; install client tools of "
             "the server's version.",

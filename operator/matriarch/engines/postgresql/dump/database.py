@@ -160,7 +160,9 @@ async def _dump(
 
     most = None if parts is None else TABLES
     apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None else []
-    source = DumpSource(server, name, label, snapshot, properties.encoding, views, excluded.pg_dump_options)
+    source = DumpSource(
+        server, name, label, snapshot, properties.encoding, views, excluded.pg_dump_options, facts.major
+    )
     sink = Sink(inspect_chunk, take)
     text = (
         SqlDump(source, apart, sink, stop)

@@ -62,6 +62,7 @@ class DumpSource:
     encoding: str
     empty: tuple[str, ...] = ()
     exclusions: tuple[str, ...] = ()
+    major: int | None = None  # the server's version: a newer pg_dump writes what that server may be unable to load
 
 
 class SqlDump:
@@ -215,7 +216,7 @@ def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess
                  f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
                  *(f"--exclude-table-data={view}" for view in source.empty), *source.exclusions,
                  "--dbname", conninfo]  # fmt: skip
-    return Subprocess(arguments, environment | _ZONE, stdout=True)
+    return Subprocess(arguments, environment | _ZONE, stdout=True, major=source.major)
 
 
 def _explain(text: str) -> MatriarchError:

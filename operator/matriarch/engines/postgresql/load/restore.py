@@ -49,6 +49,7 @@ from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.config.preload import AT_START, libraries
+from matriarch.postgres.version import VERSIONS, major_version
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.manifest_reader import find_trusted, require_engine
@@ -193,8 +194,7 @@ async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
             "there: see Without a superuser in docs/standalone.md.",
             reason=Reason.PERMISSION_DENIED,
         )
-    source = int(opened.body.origin.server_version.split(".")[0])
-    if facts.version_number // 10000 < source:
+    if facts.major < opened.body.origin.major:
         raise Refused(
             f"The target runs PostgreSQL {facts.version}, but the backup is from "
             f"{opened.body.origin.server_version}; restore into the same or a later version.",
@@ -204,7 +204,16 @@ async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
 
 async def _check_libraries(session: Session, wanted: list[Database]) -> None:
     loaded = libraries(await session.fetchval("SELECT pg_catalog.current_setting('shared_preload_libraries')"))
+    available = {row[0] for row in await session.fetch("SELECT name FROM pg_catalog.pg_available_extensions")}
+    major = session.get_server_version().major
+    unavailable = major_version(major).missing_extensions - available if str(major) in VERSIONS else frozenset()
     for database in wanted:
+        if lacking := [name for name in database.extensions if name in unavailable]:
+            raise Refused(
+                f"{database.name} has the extension {lacking[0]}, which the target's PostgreSQL {major} lacks. "
+                "Restore into a server that has it (docs/postgresql-versions.md).",
+                reason=Reason.BAD_SPEC,
+            )
         if lacking := [name for name in AT_START if name in database.extensions and name not in loaded]:
             raise Refused(
                 f"{database.name} has the extension {lacking[0]}, which must be loaded at server start. Add "

@@ -62,6 +62,7 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         manifest_sha256=task.manifest_sha256,
         written=task.written,
         pause=job.stop.sleep,
+        check_only=True,
     )
     message = f"{way.opened.body.name} and all of its objects are present"
     if way.route is not None:

@@ -23,6 +23,7 @@ from matriarch.engines.postgresql.wal_archive.listing import read_listing
 from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn
+from matriarch.postgres.version import VERSIONS
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
@@ -77,11 +78,13 @@ def plan_recovery(
     manifest_sha256: str | None = None,
     written: WalPoint | None = None,
     pause: Callable[[float], None] = time.sleep,
+    check_only: bool = False,
 ) -> RecoveryPlan:
     """Choose the backup and plan its recovery to the target `moment`.
 
     `wanted` is any form of a backup id, or `latest` for the newest good backup that ended before the target. `pause` is
-    used to wait for an upload in progress to fill a gap in the archive.
+    used to wait for an upload in progress to fill a gap in the archive. With `check_only`, recovery will run in another
+    Job, whose image is chosen by the backup's version.
 
     Raises Refused, Corrupt or Unavailable, each with advice on what to do.
     """
@@ -105,7 +108,7 @@ def plan_recovery(
             "another backup.",
             reason=Reason.SUSPECT,
         )
-    _same_version(opened)
+    _same_version(opened, check_only=check_only)
     unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
@@ -187,7 +190,7 @@ def _written(point: WalPoint) -> Written:
     return Written(point.timeline, parse_lsn(point.lsn))
 
 
-def _same_version(opened: OpenedManifest) -> None:
+def _same_version(opened: OpenedManifest, *, check_only: bool) -> None:
     physical = opened.body.physical
     if physical is not None and physical.wal_segment_size != SEGMENT_SIZE:
         raise Refused(
@@ -195,8 +198,10 @@ def _same_version(opened: OpenedManifest) -> None:
             "clusters use 16 MiB; restore it into a directory with the CLI.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
-    made, here = int(opened.body.origin.server_version.split(".")[0]), tool_version("postgres")[0]
-    if made != here:
+    made = opened.body.origin.major
+    if check_only and str(made) in VERSIONS:
+        return
+    if made != (here := tool_version("postgres", made)[0]):
         raise Refused(
             f"{opened.body.name} is from PostgreSQL {made}, but this image has {here}, and a physical backup "
             f"needs the same major version. Use an image with PostgreSQL {made}, or restore a logical backup.",

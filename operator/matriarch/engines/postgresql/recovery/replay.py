@@ -31,11 +31,11 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql import subscriptions
-from matriarch.engines.postgresql.subprocesses import find_tool
+from matriarch.engines.postgresql.subprocesses import data_major, find_tool
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.report import ArchiveReason
 from matriarch.postgres.lsn import segment_start
-from matriarch.postgres.restore_marker import ORIGINS, unlogged_in_the_way
+from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 from matriarch.postgres.timeline import Switch, parse_history
 
 log = logging.getLogger(__name__)
@@ -135,8 +135,9 @@ async def _replay(
     (run / "pg_ident.conf").write_text("")
     (run / "postgresql.conf").write_text("")
     log_lines: deque[str] = deque(maxlen=200)
+    major = data_major(pgdata)
     process = await asyncio.create_subprocess_exec(
-        find_tool("postgres"), "-D", str(pgdata), *_settings(run, floors),
+        find_tool("postgres", major), "-D", str(pgdata), *_settings(run, floors, major),
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C.UTF-8", "TZ": "UTC"},
         stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE,
         start_new_session=True,
@@ -168,7 +169,7 @@ async def _replay(
     return replayed
 
 
-def _settings(run: Path, floors: Mapping[str, int]) -> list[str]:
+def _settings(run: Path, floors: Mapping[str, int], major: int | None) -> list[str]:
     """Return the server's settings as command-line options, which override every configuration file."""
     values = {
         "config_file": str(run / "postgresql.conf"),
@@ -184,7 +185,7 @@ def _settings(run: Path, floors: Mapping[str, int]) -> list[str]:
         "archive_mode": "off",
         # An apply worker would add rows from after the target, and the source would never receive them.
         "max_logical_replication_workers": "0",
-        "max_replication_slots": str(ORIGINS),
+        **origin_limits(major),
         # Without hot standby, the source's limits need not be matched, and no query can delay replay.
         "hot_standby": "off",
         "track_commit_timestamp": "on",

@@ -30,6 +30,7 @@ from matriarch.engines.postgresql.basebackup.file_map import FileMap
 from matriarch.engines.postgresql.recovery import file_writer, reuse, settings, standalone
 from matriarch.engines.postgresql.recovery.merge import SourcePack
 from matriarch.engines.postgresql.recovery.unpacking import merge_chain, read_packs
+from matriarch.engines.postgresql.subprocesses import data_major
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
@@ -166,7 +167,8 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     _restore_metadata(root, contents)
     how = (request.target, request.restore_command, request.timeline)
     with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
-        conf.write(standalone.settings(settings.wanted(*how)) if request.alone else settings.settings(*how))
+        major = data_major(root) or 0
+        conf.write(standalone.settings(settings.wanted(*how), major) if request.alone else settings.settings(*how))
     if request.alone:
         standalone.write_local_hba(root)
     (root / "recovery.signal").touch(mode=0o600)

@@ -63,11 +63,13 @@ SETTINGS = {
     "logging_collector": "off",
     "log_destination": "stderr",
 }
+SETTINGS_SINCE_18 = {"max_active_replication_origins": str(ORIGINS), "io_method": "worker"}
 
 
-def settings(recovery: Mapping[str, str]) -> str:
+def settings(recovery: Mapping[str, str], major: int) -> str:
     """Return the text to append to postgresql.auto.conf. `recovery` is the result of `settings.wanted`."""
-    return _BEGIN + "".join(f"{line}\n" for line in lines({**SETTINGS, **recovery})) + _END
+    newer = SETTINGS_SINCE_18 if major >= 18 else {}
+    return _BEGIN + "".join(f"{line}\n" for line in lines({**SETTINGS, **newer, **recovery})) + _END
 
 
 def write_local_hba(root: Path) -> None:

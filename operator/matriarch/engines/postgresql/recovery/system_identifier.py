@@ -19,7 +19,7 @@ from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.basebackup.control_file import system_identifier, with_identifier
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL
-from matriarch.engines.postgresql.subprocesses import find_tool
+from matriarch.engines.postgresql.subprocesses import data_major, find_tool
 
 _LIMIT = 600.0  # Seconds allowed for pg_resetwal, which has to remove the old WAL.
 
@@ -49,7 +49,7 @@ def renew(pgdata: Path, identifier: int) -> str:
     finally:
         os.close(descriptor)
     done = subprocess.run(
-        [find_tool("pg_resetwal"), "-D", str(pgdata)],
+        [find_tool("pg_resetwal", data_major(pgdata)), "-D", str(pgdata)],
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C"},
         capture_output=True,
         text=True,

@@ -37,7 +37,7 @@ from matriarch.engines.postgresql.recovery import system_identifier
 from matriarch.engines.postgresql.recovery.plan import RecoveryPlan, plan_recovery
 from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
 from matriarch.engines.postgresql.recovery.settings import settings
-from matriarch.engines.postgresql.subprocesses import find_tool
+from matriarch.engines.postgresql.subprocesses import data_major, find_tool
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.jobs.result import RecoverResult
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
@@ -322,7 +322,7 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
 
 def _control(pgdata: Path) -> ControlData:
     done = subprocess.run(
-        [find_tool("pg_controldata"), "-D", str(pgdata)],
+        [find_tool("pg_controldata", data_major(pgdata)), "-D", str(pgdata)],
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C"},
         capture_output=True,
         text=True,

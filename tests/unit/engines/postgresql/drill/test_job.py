@@ -206,7 +206,7 @@ def test_a_tool_that_a_stopped_drill_was_about_to_start_does_not_start(
     program.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
     program.chmod(0o755)
 
-    def find(_: str) -> str:
+    def find(*_: object) -> str:
         looked.set()
         assert go.wait(10)
         return str(program)
