@@ -31,6 +31,7 @@ nav:
       - quickstart.md
       - concepts.md
       - install.md
+      - postgresql-versions.md
       - upgrading.md
       - major-upgrades.md
       - import.md

@@ -491,6 +491,10 @@ spec:
                             on it; use spec.replication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hot_standby_feedback)'
                         - fieldPath: .parameters
+                          message: 'parameter idle_replication_slot_timeout is managed by Matriarch: replication and failover
+                            depend on it; use spec.replication. Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.idle_replication_slot_timeout)'
+                        - fieldPath: .parameters
                           message: 'parameter max_slot_wal_keep_size is managed by Matriarch: replication and failover depend
                             on it; use spec.replication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.max_slot_wal_keep_size)'
@@ -651,6 +655,10 @@ spec:
                             authentication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.krb_server_keyfile)'
                         - fieldPath: .parameters
+                          message: 'parameter oauth_validator_libraries is managed by Matriarch: the operator configures TLS
+                            and authentication. Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.oauth_validator_libraries)'
+                        - fieldPath: .parameters
                           message: 'parameter password_encryption is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.password_encryption)'
@@ -687,6 +695,10 @@ spec:
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ecdh_curve)'
                         - fieldPath: .parameters
+                          message: 'parameter ssl_groups is managed by Matriarch: the operator configures TLS and authentication.
+                            Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_groups)'
+                        - fieldPath: .parameters
                           message: 'parameter ssl_key_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_key_file)'
@@ -711,6 +723,10 @@ spec:
                             and authentication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_prefer_server_ciphers)'
                         - fieldPath: .parameters
+                          message: 'parameter ssl_tls13_ciphers is managed by Matriarch: the operator configures TLS and authentication.
+                            Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_tls13_ciphers)'
+                        - fieldPath: .parameters
                           message: 'parameter config_file is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.config_file)'
@@ -722,6 +738,10 @@ spec:
                           message: 'parameter dynamic_library_path is managed by Matriarch: file locations in the container
                             are fixed. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.dynamic_library_path)'
+                        - fieldPath: .parameters
+                          message: 'parameter extension_control_path is managed by Matriarch: file locations in the container
+                            are fixed. Remove it from parameters'
+                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.extension_control_path)'
                         - fieldPath: .parameters
                           message: 'parameter external_pid_file is managed by Matriarch: file locations in the container are
                             fixed. Remove it from parameters'

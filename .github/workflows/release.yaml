@@ -55,8 +55,30 @@ jobs:
           docker build --file "images/$IMAGE/Containerfile" --tag "$name" .
           docker push "$name"
 
+  postgres-18:
+    needs: files
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.13"}
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Log in to the registry
+        run: docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
+        env:
+          USERNAME: ${{ secrets.REGISTRY_USERNAME }}
+          PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+      - name: Build and push the image, for x86-64 only
+        run: |
+          built=$(python -m dev.images build postgres-18 --env)
+          name="$REGISTRY/postgres-18:${GITHUB_REF_NAME#v}"
+          docker tag "${built#*=}" "$name"
+          docker push "$name"
+
   publish:
-    needs: images
+    needs: [images, postgres-18]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -659,6 +659,8 @@ def finish_directory(out, contents, wal):
         "recovery_target_inclusive": "on", "recovery_end_command": "", "archive_cleanup_command": "",
         "synchronous_standby_names": "",
     }  # fmt: skip
+    if int((out / "PG_VERSION").read_text()) >= 18:
+        settings |= {"max_active_replication_origins": "1000", "io_method": "worker"}
     with (out / "postgresql.auto.conf").open("a") as conf:
         conf.write(BEGIN + "".join(f"{k} = '{v}'\n" for k, v in settings.items()) + "# END restored copy\n")
     if not (out / "postgresql.conf").exists():  # Debian's packages keep it, and pg_hba.conf, elsewhere

@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -323,6 +324,26 @@ async def test_refused_before_anything_is_made(
     assert condition(found, "Failed") == ("True", reason)
     assert says in found["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
+    assert await orders.lease_object() == before
+
+
+@pytest.mark.parametrize("recorded", [True, False], ids=["the Backup has the version", "the check finds it"])
+async def test_another_major_version_is_refused(world: World, *, recorded: bool) -> None:
+    orders = await orders_of(world)
+    before = await orders.lease_object()
+    await physical(world, "good", 2)
+    backup = {"kind": "Backup", "metadata": {"name": "good", "namespace": world.namespace}}
+    status = (await world.kube.get("Backup", world.namespace, "good"))["status"]
+    status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
+    await world.kube.apply_status({**backup, "status": status}, manager="matriarch-controller")
+    await world.make("Restore", "back", in_place())
+    found = await world.look("Restore", "back")
+    if not recorded:
+        (job,) = await world.jobs("verify")
+        report = checked(file_of(2))
+        await world.finish(job, replace(report, backup=replace(report.backup, server_version="18.6")))
+        found = await world.look("Restore", "back")
+    assert condition(found, "Failed") == ("True", "VersionUnsupported")
     assert await orders.lease_object() == before
 
 

@@ -28,11 +28,11 @@ def dist(tmp_path_factory):
 
 
 def images(manifests):
-    return set(re.findall(r"[-.\w/]+/(?:operator|postgres):[.\w]+", manifests))
+    return set(re.findall(r"[-.\w/]+/(?:operator|postgres|postgres-18):[.\w]+", manifests))
 
 
 def test_install_yaml_and_the_chart_name_the_released_images(dist, each_version):
-    expected = {f"{REGISTRY}/operator:{__version__}", f"{REGISTRY}/postgres:{__version__}"}
+    expected = {f"{REGISTRY}/{name}:{__version__}" for name in ("operator", "postgres", "postgres-18")}
     kubectl = Kubectl(each_version.kubeconfig)
     kubectl.run("apply", "--server-side", "-f", dist / "install.yaml")
     assert images(kubectl.run("get", "deployments", "-n", "matriarch-system", "-o", "yaml")) == expected

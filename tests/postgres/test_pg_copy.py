@@ -113,7 +113,7 @@ async def test_a_damaged_clone_is_thrown_away(box: Box, monkeypatch: pytest.Monk
     original = verify.read_text()
     # between copy and check one byte of the copy changes
     flip = f"import pathlib; p = pathlib.Path({str(two.paths.volume)!r}) / 'pgdata.new/base/1/PG_VERSION'\n"
-    flip += "p.write_bytes(b'18\\n')\n"
+    flip += "p.write_bytes(b'99\\n')\n"
     verify.write_text(original.replace("import ctypes", flip + "import ctypes", 1))
     with pytest.raises(Corrupt, match="damaged"):
         await two.server.cloning.clone(two.upstream(one))

@@ -87,5 +87,5 @@ def test_in_the_clear(source: Postgres, tmp_path: Path) -> None:
     opened = physical_backup(store, source, key=None)
     assert "not encrypted" in opened.body.warnings[0]
     physical_restore(store, tmp_path / "data", keys=())
-    assert (tmp_path / "data" / "PG_VERSION").read_text() == "17\n"
+    assert (tmp_path / "data" / "PG_VERSION").read_text() == f"{opened.body.origin.major}\n"
     assert KEY.id not in opened.manifest.raw.decode()

@@ -158,3 +158,10 @@ def test_whatever_is_overridden_the_result_keeps_the_rules(
 )
 def test_major_versions(text: str | None, found: str | None) -> None:
     assert major(text) == found
+
+
+def test_a_physical_backup_from_before_an_upgrade_gets_its_version_and_only_valid_parameters() -> None:
+    upgraded = cluster(version="18", parameters={"work_mem": "64MB", "io_workers": "4"})
+    spec = new_cluster_manifest(restore(), upgraded, CHECKED, physical=True)["spec"]
+    assert (spec["version"], spec["parameters"]) == ("17", {"work_mem": "64MB"})
+    assert new_cluster_manifest(restore(), upgraded, CHECKED)["spec"]["version"] == "18"

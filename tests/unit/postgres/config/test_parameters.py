@@ -219,7 +219,7 @@ def test_what_matriarch_sets_is_what_users_cannot() -> None:
 def test_owned_names_exist_and_stand_in_one_group() -> None:
     names = [name for _, group in GROUPS for name in group]
     assert len(names) == len(set(names))
-    assert [n for n in names if n not in catalogue("17") and n != "stats_temp_directory"] == []
+    assert [n for n in names if n not in {*catalogue("17"), *catalogue("18")} and n != "stats_temp_directory"] == []
 
 
 def test_the_whole_catalogue_is_well_formed() -> None:
@@ -299,3 +299,21 @@ def test_the_locales_are_those_of_the_image() -> None:
     text = (PROJECT / "images/postgres/Containerfile").read_text()
     (listed,) = re.findall(r'ARG LOCALES="([^"]*)"', text)
     assert listed.replace("\\\n", "").split() == LANGUAGES
+
+
+@pytest.mark.parametrize(
+    ("parameters", "on_17", "on_18"),
+    [
+        ({"io_workers": "4"}, ["UnknownParameter"], []),
+        ({"io_method": "io_uring"}, ["UnknownParameter"], ["InvalidParameter"]),
+        ({"log_connections": "on"}, [], []),
+        ({"log_connections": "receipt, authorization"}, ["InvalidParameter"], []),
+        ({"shared_preload_libraries": "auto_explain, pgaudit"}, [], ["InvalidParameter"]),
+    ],
+)
+def test_parameters_are_checked_by_version(parameters: dict[str, str], on_17: list[str], on_18: list[str]) -> None:
+    assert [[f.reason for f in validate(parameters, version)] for version in ("17", "18")] == [on_17, on_18]
+
+
+def test_an_own_image_of_18_may_have_any_library() -> None:
+    assert validate({"shared_preload_libraries": "pgaudit"}, "18", own_image=True) == []

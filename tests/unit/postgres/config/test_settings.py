@@ -189,3 +189,12 @@ def test_a_copy_does_not_look_for_the_files_of_where_it_came_from() -> None:
 def _bytes(text: str) -> int:
     assert text.endswith("MB")
     return int(text[:-2]) * MB
+
+
+@pytest.mark.parametrize(
+    ("configured", "in_use", "expected"), [(None, None, None), (None, 0, "32"), ("5", 0, "5"), ("5", 7, "7")]
+)
+def test_replication_origins_have_their_own_limit_on_18(configured, in_use, expected) -> None:
+    name = "max_active_replication_origins"
+    settings = ServerSettings(parameters={name: configured} if configured else {})
+    assert _render(settings, {} if in_use is None else {name: in_use}).get(name) == expected
