@@ -45,6 +45,7 @@ nav:
       - storage.md
       - autoscaling.md
       - cache.md
+      - search.md
       - roles.md
       - databases.md
       - row-security.md
@@ -126,5 +127,6 @@ nav:
       - decisions/rest-api.md
       - decisions/monitoring.md
       - decisions/sql-from-the-controller.md
+      - decisions/search-index.md
       - decisions/admission-policies.md
       - decisions/kubernetes-client.md

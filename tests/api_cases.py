@@ -12,6 +12,7 @@ from tests.refused_migrations import MIGRATIONS
 from tests.refused_replication import REPLICATION
 from tests.refused_roles import ROLES
 from tests.refused_scaling import SCALING
+from tests.refused_search import SEARCH
 from tests.refused_topology import TOPOLOGY
 
 BAD: tuple[Bad, ...] = (
@@ -23,6 +24,7 @@ BAD: tuple[Bad, ...] = (
     *BACKUPS,
     *MIGRATIONS,
     *MAINTENANCE,
+    *SEARCH,
     *DATABASES,
     *ROLES,
 )

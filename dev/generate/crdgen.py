@@ -170,7 +170,7 @@ def _fill_object(made: Schema, schema: Schema, shared: Mapping[str, Any], path: 
         made["additionalProperties"] = structural(schema["additionalProperties"], shared, f"{path}.*")
         if "maxProperties" not in made:
             raise Refused(f"{path}: a map needs a bound (max_length)")
-    else:
+    elif not made.get(f"{_SPECIAL}preserve-unknown-fields"):
         raise Refused(f"{path}: an object of unknown shape has no place in a structural schema")
 
 

@@ -25,6 +25,7 @@ from matriarch.api.migration import Migration
 from matriarch.api.model import GROUP, Resource
 from matriarch.api.restore import Restore
 from matriarch.api.role import DatabaseRole
+from matriarch.api.search import SearchIndex
 
 KINDS: tuple[type[Resource], ...] = (
     DatabaseCluster,
@@ -34,6 +35,7 @@ KINDS: tuple[type[Resource], ...] = (
     Migration,
     MaintenanceSchedule,
     DatabaseRole,
+    SearchIndex,
     Database,
 )
 

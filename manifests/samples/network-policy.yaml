@@ -79,3 +79,20 @@ spec:
               kubernetes.io/metadata.name: monitoring
       ports:
         - {port: 9187}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: matriarch-search
+spec:
+  podSelector:
+    matchExpressions:
+      - {key: matriarch.dev/search-of, operator: Exists} # the workers of SearchIndexes
+  policyTypes: [Ingress]
+  ingress:
+    - from: # the operator
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: matriarch-system
+      ports:
+        - {port: 9187}

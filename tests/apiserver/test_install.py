@@ -358,6 +358,7 @@ BUILT = {
     ("apply_status", "MaintenanceSchedule"),  # maintenance/status.py
     ("apply_status", "Database"),  # database/
     ("apply_status", "DatabaseRole"),  # role/
+    ("apply_status", "SearchIndex"),  # search/
     ("patch", "Database"),  # its finalizer
     ("patch", "DatabaseRole"),  # its finalizer
     ("list", "NetworkPolicy"),  # kube/security_facts.py

@@ -73,6 +73,10 @@ DATABASE_CASES = (
                   {condition("Shipping", "True", "ShippingUnencrypted"): 1}], {}),
     _above("MatriarchMigrationPending", "warning", 30, 'matriarch_migration_pending{migration="shop"}', 0,
            silent=[{'matriarch_migration_failed{migration="shop"}': 1}, HIBERNATED], labels={"migration": "shop"}),
+    _above("MatriarchSearchIndexLagging", "warning", 10, 'matriarch_search_lag_seconds{search_index="items"}', 300,
+           labels={"search_index": "items"}),
+    _above("MatriarchSearchDocumentsRejected", "warning", 10,
+           'matriarch_search_rejected_documents{search_index="items"}', 0, labels={"search_index": "items"}),
 
     DatabaseCase("MatriarchInstanceDown", "warning", 5, {"pg_up": 0, **ESTABLISHED},
                  [{"pg_up": 1}, NEW, RESTORING, HIBERNATING, REPLICA_CLUSTER]),

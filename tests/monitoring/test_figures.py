@@ -26,14 +26,17 @@ from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS, Metrics
 from matriarch.controller.migration.status import migration_gauges
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.schedule import drill_status
+from matriarch.controller.search.status import search_gauges
 from matriarch.decide.cluster.hibernation import HIBERNATED
 from matriarch.decide.conditions import hibernation_conditions
+from matriarch.search.publication import Slot
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES
 from tests.monitoring.engine import Engine, Object, expect, fires, metric_names, rules, series
 
 NOW = datetime(2026, 11, 25, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)
+SLOT = Slot(active_pid=1, is_lost=False, is_local=True, lag_bytes=0, retained_bytes=0)
 CONDITIONS = {
     "orders": {
         "Available": ("True", "PrimaryServes"),
@@ -70,7 +73,7 @@ _LABEL = re.compile(r'(\w+)="([^"]*)"')
 async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     """The answer to a scrape of an active controller: of two clusters, all is well with one, nothing with the other; a
     third has no primary."""
-    for name in ("reconciles", "events", "clusters", "schedules", "migrations", "seen"):
+    for name in ("reconciles", "events", "clusters", "schedules", "migrations", "search_indexes", "seen"):
         monkeypatch.setattr(METRICS, name, type(getattr(METRICS, name))())
     METRICS.reconciles["DatabaseCluster", "ok"] += 1
     METRICS.events["Pod"] += 1
@@ -80,6 +83,8 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
         METRICS.migrations["prod", name, "shop"] = migration_gauges(
             {"phase": "Complete" if well else "Failed", "history": {"pendingCount": 0 if well else 2}}
         )
+        index = {"rejectedDocuments": 0} if well else {"rejectedDocuments": 3, "behindSince": rfc3339(NOW - HOUR)}
+        METRICS.search_indexes["prod", name, "items"] = search_gauges(index, "Streaming", SLOT, NOW)
     feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
         await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))

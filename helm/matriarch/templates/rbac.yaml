@@ -19,7 +19,7 @@ rules:
   # Users write these resources. The operator also creates a schedule's Backups, a Restore's new cluster,
   # and the Backup and Restore of a Migration.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes]
     verbs: [get, list, watch]
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters, backups, restores]
@@ -34,9 +34,9 @@ rules:
   - apiGroups: [matriarch.dev]
     resources: [backupschedules]
     verbs: [create, delete, patch]
-  # A finalizer lets the operator drop a database or role whose deletion policy asks for that.
+  # A finalizer lets the operator drop a database or role whose deletion policy asks for that, and the slot of a SearchIndex.
   - apiGroups: [matriarch.dev]
-    resources: [databases, databaseroles]
+    resources: [databases, databaseroles, searchindexes]
     verbs: [patch]
   # A MaintenanceSchedule requests restore drills with an annotation.
   - apiGroups: [matriarch.dev]
@@ -47,11 +47,11 @@ rules:
     resources: [restores]
     verbs: [patch]
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status, databases/status, databaseroles/status, maintenanceschedules/status]
+    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status, databases/status, databaseroles/status, maintenanceschedules/status, searchindexes/status]
     verbs: [get, patch]
   # Needed to set blockOwnerDeletion where the API server enforces owner reference permissions.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers, migrations/finalizers, databases/finalizers, databaseroles/finalizers, maintenanceschedules/finalizers]
+    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers, migrations/finalizers, databases/finalizers, databaseroles/finalizers, maintenanceschedules/finalizers, searchindexes/finalizers]
     verbs: [update]
   # The objects that make up a cluster. Each cluster's Role gives its agents some of these permissions for its own
   # objects, and the operator can grant only permissions that it has.

@@ -24,7 +24,8 @@ import matriarch.controller.maintenance.reconcile
 import matriarch.controller.migration.reconcile
 import matriarch.controller.restore.reconcile
 import matriarch.controller.role.reconcile
-import matriarch.controller.schedule.reconcile  # noqa: F401 - these register the reconcilers
+import matriarch.controller.schedule.reconcile
+import matriarch.controller.search.reconcile  # noqa: F401 - these register the reconcilers
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.logs import configure_logging
 from matriarch.controller import settings as operator_settings

@@ -77,6 +77,7 @@ KINDS: Mapping[str, Kind] = _table(
     Kind("Database", GROUP, VERSION, "databases"),
     Kind("DatabaseRole", GROUP, VERSION, "databaseroles"),
     Kind("MaintenanceSchedule", GROUP, VERSION, "maintenanceschedules"),
+    Kind("SearchIndex", GROUP, VERSION, "searchindexes"),
 )
 
 

@@ -15,6 +15,7 @@ from dev.generate.files import KINDS, files, for_helm, main
 from matriarch.api.model import LIST_ATOMIC, LIST_SET, Column, Kind, Model, Resource, Rule, list_map
 from matriarch.common.errors import Refused
 
+FREE_FORM = ("target.mappings", "target.settings")  # passed on to a search engine
 TYPES = {"object", "array", "string", "integer", "number", "boolean"}
 FORBIDDEN = {
     "$ref",
@@ -55,7 +56,7 @@ def test_every_part_is_structural() -> None:
             assert "type" not in schema, path
         else:
             assert schema["type"] in TYPES, path
-        if schema["type" if "type" in schema else "maxLength"] == "object":
+        if schema["type" if "type" in schema else "maxLength"] == "object" and not path.endswith(FREE_FORM):
             assert ("properties" in schema) != ("additionalProperties" in schema) or path.endswith("metadata"), path
         assert schema.get("additionalProperties") is not False, path
 

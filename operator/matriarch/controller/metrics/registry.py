@@ -65,6 +65,10 @@ HELP: Mapping[str, str] = {
     "matriarch_drill_rto_seconds": "Time until the data was usable (RTO) in the latest successful drill.",
     "matriarch_migration_failed": "1 if a Migration has stopped and needs manual intervention.",
     "matriarch_migration_pending": "Migrations that are not applied yet.",
+    "matriarch_search_lag_bytes": "WAL that the worker of a SearchIndex has not confirmed.",
+    "matriarch_search_lag_seconds": "Time for which a search index may have lacked a committed change.",
+    "matriarch_search_rejected_documents": "Rows that are missing from a search index because it rejected them.",
+    "matriarch_search_retained_wal_bytes": "WAL that the slot of a SearchIndex retains.",
     "matriarch_objective_rpo_seconds": "The RPO set in the spec.",
     "matriarch_objective_rto_seconds": "The RTO set in the spec.",
     "matriarch_objectives_missed": "1 if the condition ObjectivesMet is False.",
@@ -93,6 +97,9 @@ class Metrics:
     migrations: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
     """Gauges by namespace, cluster and Migration."""
 
+    search_indexes: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
+    """Gauges by namespace, cluster and SearchIndex."""
+
     seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
     """The metrics of every DatabaseCluster, from its last watch event.
 
@@ -117,6 +124,10 @@ class Metrics:
     def forget_migration(self, namespace: str, name: str) -> None:
         for key in [k for k in self.migrations if (k[0], k[2]) == (namespace, name)]:
             del self.migrations[key]
+
+    def forget_search_index(self, namespace: str, name: str) -> None:
+        for key in [k for k in self.search_indexes if (k[0], k[2]) == (namespace, name)]:
+            del self.search_indexes[key]
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
         """Render all metrics.
@@ -157,6 +168,7 @@ class Metrics:
         yield from _gauges(("namespace", "cluster"), self.clusters)
         yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
         yield from _gauges(("namespace", "cluster", "migration"), self.migrations)
+        yield from _gauges(("namespace", "cluster", "search_index"), self.search_indexes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ hostssl  postgres     matriarch_rewind,matriarch_stream  all     cert map={insta
 hostssl  replication,postgres  matriarch_replica        all      cert
 hostssl  all          matriarch_backup                  all      cert
 hostssl  all          "/^matriarch_as_"                 all      cert
+hostssl  all          "/^matriarch_search_"             all      {pooler}
 hostssl  postgres     matriarch_pooler                  all      {pooler}
 hostssl  all          postgres                          all      {superuser}
 host     all          postgres,"/^matriarch_"           all      reject

@@ -1,0 +1,198 @@
+"""Reconcile a SearchIndex: publish its table, cap its slot, run its worker, and clean up when it is deleted."""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+
+import asyncpg
+
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.cluster.topology import has_members
+from matriarch.api.model import refusals
+from matriarch.api.quantities import quantity
+from matriarch.api.search import DEFAULT_WAL_CAP, RECOPY, SearchIndex
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller import sql
+from matriarch.controller.database.availability import is_replica
+from matriarch.controller.env import Env
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.controller.search import worker
+from matriarch.controller.search.status import Observed, report
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Forbidden, Invalid
+from matriarch.resources.members import PARENT_LABEL
+from matriarch.search import publication
+from matriarch.search.config import DELETED, Source
+
+FINALIZER = "matriarch.dev/drop-slot"
+IDLE_POLL = 10.0
+"""Seconds between passes, and so between checks of the WAL cap."""
+WAITING_POLL = 3.0
+INDEX_DELETION_TIMEOUT = 120.0  # seconds
+
+
+@reconciles("SearchIndex")
+async def reconcile_search_index(key: Key, env: Env) -> float | None:
+    found = await env.kube.get("SearchIndex", key.namespace, key.name)
+    if found is None or ("deletionTimestamp" in found["metadata"] and not _has_finalizer(found)):
+        METRICS.forget_search_index(key.namespace, key.name)
+        return None
+    index, observed = SearchIndex.model_validate(found), Observed()
+    cluster = await env.kube.get("DatabaseCluster", key.namespace, index.spec.cluster)
+    if cluster is not None and "deletionTimestamp" in cluster["metadata"]:
+        cluster = None
+    try:
+        if index.metadata.deletion_timestamp:
+            await _delete(env, found, index, cluster)
+            METRICS.forget_search_index(key.namespace, key.name)
+            return None
+        await _set_finalizer(env, found, present=True)
+        await _apply(env, index, cluster, observed)
+    except (Refused, Unavailable) as error:
+        if error.reason == "Unavailable":  # the API server
+            raise
+        readiness = Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING
+        observed.obstacle = Verdict(readiness, error.reason, str(error))
+    except (Forbidden, Invalid) as error:
+        observed.obstacle = Verdict(Readiness.STALLED, "ObjectRefused", str(error))
+    except (asyncpg.LockNotAvailableError, asyncpg.ObjectInUseError, asyncpg.QueryCanceledError) as error:
+        observed.obstacle = Verdict(Readiness.WORKING, "DatabaseBusy", f"A statement will be retried: {error.message}.")
+    except asyncpg.PostgresError as error:
+        observed.obstacle = Verdict(Readiness.WORKING, "QueryFailed", f"A statement failed: {error.message}.")
+    if observed.is_blocked and not index.metadata.deletion_timestamp:
+        await worker.stop(env, index)
+    verdict = await report(env, found, observed)
+    return WAITING_POLL if verdict.standing is Readiness.WORKING and not observed.is_blocked else IDLE_POLL
+
+
+async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: Observed) -> None:
+    """Fill in `observed`. Raises Refused or Unavailable with the reason for the status."""
+    name = index.spec.cluster
+    if stored is None:
+        raise Unavailable(f"There is no DatabaseCluster {name} in this namespace.", reason="MissingCluster")
+    cluster = DatabaseCluster.model_validate(stored)
+    if cause := _unsupported(stored):
+        raise Refused(f"{name} cannot have a SearchIndex: {cause}.", reason="UnsupportedCluster")
+    if cluster.spec.hibernate:
+        raise Unavailable(f"Waiting for DatabaseCluster {name} to wake up.", reason="ClusterHibernated")
+    source = _source(index, cluster)
+    if is_replica(cluster):
+        with suppress(Unavailable):  # a demotion waits until the slot is gone
+            await _remove(env, stored, source)
+        message = f"{name} is a replica cluster. The table is copied when the cluster is promoted."
+        raise Unavailable(message, reason="ClusterIsReplica")
+    if index.spec.suspend:
+        await worker.stop(env, index)
+        await _remove(env, stored, source)
+        return
+    if problems := refusals(index.spec, "spec"):
+        raise Refused(" ".join(problems), reason="InvalidSpec")
+    async with sql.connect(env, stored, source.database) as connection:
+        if await connection.fetchval("SHOW wal_level") != "logical":
+            raise Refused(f"{name} cannot have a SearchIndex: wal_level is not logical.", reason="UnsupportedCluster")
+        slot = await publication.read_slot(connection, source)
+        if slot and (slot.is_lost or slot.retained_bytes > quantity(index.spec.max_retained_wal or DEFAULT_WAL_CAP)):
+            await publication.drop_slot(connection, source)
+            observed.dropped, slot = slot, None
+        observed.slot_name, observed.slot = source.slot, slot
+        revision = await _revision(env, index, source)
+        try:
+            await publication.install(connection, source, revision)
+        except (Refused, Unavailable):
+            await publication.remove(connection, source)
+            observed.slot = None
+            raise
+    await worker.apply(env, index, cluster, source)
+    observed.report = await worker.read_report(env, index)
+
+
+def _unsupported(cluster: Object) -> str:
+    if cluster["spec"].get("engine") == "sqlite":
+        return "it is a SQLite cluster, which has no logical replication"
+    if has_members(cluster) or PARENT_LABEL in (cluster["metadata"].get("labels") or {}):
+        return "it is a multi-primary or sharded cluster, or a member of one"
+    return ""
+
+
+def _source(index: SearchIndex, cluster: DatabaseCluster) -> Source:
+    spec = index.spec
+    return Source(
+        resource=f"{index.metadata.namespace}/{index.metadata.name}",
+        database=spec.database or fill(cluster.name, cluster.spec).database,
+        schema=spec.schema_name or "public",
+        table=spec.table,
+        columns=tuple(sorted(spec.columns or ())),
+        bypass_row_security=bool(spec.bypass_row_security),
+    )
+
+
+async def _revision(env: Env, index: SearchIndex, source: Source) -> str:
+    """Return a digest of everything that needs a new copy when it changes, and that the worker cannot see."""
+    lease = await env.kube.get("Lease", index.metadata.namespace, index.spec.cluster)
+    try:
+        loss = lease_codec.from_manifest(lease).state.loss if lease else None
+    except ValueError as error:
+        raise Unavailable("The cluster's Lease is not readable.", reason="ClusterUnavailable") from error
+    target = index.spec.target
+    # After a failover that may have lost writes, the index can have rows that the table no longer has.
+    parts = source.resource, target.url, target.index, index.metadata.annotations.get(RECOPY), loss and loss.epoch
+    return f"SearchIndex {source.resource}, revision {hashlib.sha256(repr(parts).encode()).hexdigest()[:12]}"
+
+
+async def _delete(env: Env, found: Object, index: SearchIndex, stored: Object | None) -> None:
+    """Clean up and release the resource. Raises Unavailable while it must wait."""
+    if stored is not None and not _unsupported(stored):
+        cluster = DatabaseCluster.model_validate(stored)
+        try:
+            await _remove(env, stored, _source(index, cluster))
+        except Unavailable as error:
+            if not is_replica(cluster) and cluster.status.system_identifier:  # it has run, so it may have a slot
+                message = f"The slot can be dropped only while the cluster runs: {error}."
+                raise Unavailable(message, reason="ClusterUnavailable") from error
+    if index.spec.deletion_policy == "Delete":
+        await _delete_index(env, found, index)
+    await _set_finalizer(env, found, present=False)
+
+
+async def _remove(env: Env, cluster: Object, source: Source) -> None:
+    try:
+        async with sql.connect(env, cluster, source.database) as connection:
+            if not await connection.fetchval("SELECT pg_is_in_recovery()"):
+                return await publication.remove(connection, source)
+        raise Unavailable("the instance is not a primary", reason="ClusterUnavailable")
+    except Unavailable as error:
+        if error.reason != "DatabaseMissing" or source.database == "postgres":
+            raise
+        await _remove(env, cluster, replace(source, database="postgres"))  # the logins outlive a dropped database
+
+
+async def _delete_index(env: Env, found: Object, index: SearchIndex) -> None:
+    """Let the worker delete the index, because the operator never connects to a target."""
+    if await worker.request_deletion(env, index):
+        if (await worker.read_report(env, index)).reason == DELETED:
+            return
+        waited = env.now() - datetime.fromisoformat(found["metadata"]["deletionTimestamp"])
+        if waited.total_seconds() < INDEX_DELETION_TIMEOUT:
+            raise Unavailable("Waiting up to two minutes for the worker to delete the index.", reason="DeletingIndex")
+    message = f"No worker could delete the index {index.spec.target.index}. If it exists, delete it manually."
+    await env.recorder.record(found, "IndexNotDeleted", message, kind="Warning")
+
+
+def _has_finalizer(found: Object) -> bool:
+    return FINALIZER in (found["metadata"].get("finalizers") or ())
+
+
+async def _set_finalizer(env: Env, found: Object, *, present: bool) -> None:
+    if _has_finalizer(found) != present:
+        metadata = found["metadata"]
+        others = [name for name in metadata.get("finalizers") or () if name != FINALIZER]
+        change = {"resourceVersion": metadata["resourceVersion"], "finalizers": others + [FINALIZER] * present}
+        await env.kube.patch("SearchIndex", metadata["namespace"], metadata["name"], {"metadata": change})

@@ -1,0 +1,127 @@
+"""Turn what a reconcile observed into the status, the Events and the metrics of a SearchIndex."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from matriarch.api.search import RECOPY, SearchIndex
+from matriarch.controller.backup.status import rfc3339
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
+from matriarch.resources import search
+from matriarch.search.config import STREAMING, Report
+from matriarch.search.publication import Slot
+
+MIB = 1 << 20
+_INTENDED_STOPS = ("Suspended", "ClusterHibernated", "ClusterIsReplica")  # these export no lag, and so raise no alert
+
+
+@dataclass(slots=True)
+class Observed:
+    obstacle: Verdict | None = None
+    report: Report = field(default_factory=Report)
+    slot_name: str | None = None
+    slot: Slot | None = None
+    dropped: Slot | None = None  # the slot that this reconcile dropped
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the obstacle lasts, so that the worker is stopped."""
+        return self.obstacle is not None and self.obstacle.reason not in ("ClusterUnavailable", "DatabaseBusy")
+
+
+async def report(env: Env, found: Object, observed: Observed) -> Verdict:
+    index, previous = SearchIndex.model_validate(found), found.get("status") or {}
+    now = env.now().replace(microsecond=0)
+    verdict, status = _verdict(index, observed), next_status(found, observed, now)
+    place = index.metadata.namespace, index.spec.cluster, index.metadata.name
+    METRICS.search_indexes[place] = search_gauges(status, verdict.reason, observed.slot, now)
+    if status != previous:
+        target = {key: found["metadata"][key] for key in ("name", "namespace", "uid")}
+        await env.kube.apply_status({"kind": "SearchIndex", "metadata": target, "status": status}, manager=MANAGER)
+        before = {(each.type, each.reason) for each in index.status.conditions}
+        for each in status["conditions"]:
+            is_warning = each["type"] in ("Stalled", "SlotDropped", "DocumentsRejected")
+            if is_warning and (each["type"], each["reason"]) not in before:
+                await env.recorder.record(found, each["reason"], each["message"], kind="Warning")
+    return verdict
+
+
+def next_status(found: Object, observed: Observed, now: datetime) -> Object:
+    """Return the whole status. Pure."""
+    index, previous = SearchIndex.model_validate(found), (found.get("status") or {}).get("conditions") or ()
+    verdict, worker, slot = _verdict(index, observed), observed.report, observed.slot
+    if worker.lag_seconds is not None and verdict.reason == STREAMING:
+        since = rfc3339(now - timedelta(seconds=worker.lag_seconds)) if worker.lag_seconds else None
+    else:
+        since = index.status.behind_since or rfc3339(now)
+    rejected = index.status.rejected_documents if worker.rejected is None else worker.rejected
+    desired = readiness_conditions(verdict) + _warnings(index, observed, verdict, rejected or 0)
+    progress = {"rows": worker.copied_rows} | (
+        {"estimatedRows": worker.estimated_rows} if worker.estimated_rows else {}
+    )
+    status = {
+        "observedGeneration": index.metadata.generation,
+        "phase": verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else str(verdict.standing),
+        "conditions": conditions(previous, desired, index.metadata.generation, rfc3339(now)),
+        "slot": observed.slot_name or index.status.slot,
+        "progress": None if worker.copied_rows is None else progress,
+        "lagSeconds": None if observed.is_blocked or index.spec.suspend else _seconds_since(since, now),
+        "behindSince": since,
+        "lagBytes": slot and slot.lag_bytes // MIB * MIB,
+        "retainedWalBytes": slot and slot.retained_bytes // MIB * MIB,
+        "rejectedDocuments": rejected,
+    }
+    return {key: value for key, value in status.items() if value is not None}
+
+
+def search_gauges(status: Object, reason: str, slot: Slot | None, now: datetime) -> dict[str, float]:
+    gauges: dict[str, float] = {}
+    if reason not in _INTENDED_STOPS:
+        gauges["matriarch_search_lag_seconds"] = _seconds_since(status.get("behindSince"), now)
+    if slot is not None:
+        gauges["matriarch_search_lag_bytes"] = slot.lag_bytes
+        gauges["matriarch_search_retained_wal_bytes"] = slot.retained_bytes
+    if "rejectedDocuments" in status:
+        gauges["matriarch_search_rejected_documents"] = status["rejectedDocuments"]
+    return gauges
+
+
+def _seconds_since(time: str | None, now: datetime) -> int:
+    return max(0, int((now - datetime.fromisoformat(time)).total_seconds())) if time else 0
+
+
+def _verdict(index: SearchIndex, observed: Observed) -> Verdict:
+    worker = observed.report
+    if observed.obstacle:
+        return observed.obstacle
+    if index.spec.suspend:
+        return Verdict(Readiness.READY, "Suspended", "spec.suspend has stopped the worker and dropped the slot.")
+    if worker.reason == STREAMING and observed.slot is None:  # the worker has not noticed it yet
+        return Verdict(Readiness.WORKING, "Starting", "Waiting for a new slot and copy.")
+    readiness = Readiness.READY if worker.reason == STREAMING else Readiness.WORKING
+    return Verdict(Readiness.STALLED if worker.stalled else readiness, worker.reason, worker.message)
+
+
+def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected: int) -> list[Condition]:
+    found = []
+    if observed.dropped:
+        reason, cause = "WalCapExceeded", f"it retained {observed.dropped.retained_bytes // MIB} MiB (maxRetainedWal)"
+        if observed.dropped.is_lost:
+            reason, cause = "SlotInvalidated", "PostgreSQL invalidated it at the cluster's own limit for slots"
+        message = f"The slot was dropped because {cause}. The index is outdated until a new copy has finished."
+        found.append(Condition("SlotDropped", "True", reason, message))
+    elif verdict.reason != STREAMING:
+        kept = (each for each in index.status.conditions if each.type == "SlotDropped")
+        found += [Condition(each.type, each.status, each.reason, each.message) for each in kept]
+    if rejected:
+        message = (
+            f"{rejected} rows are missing from the index. `kubectl logs deployment/{search.name(index.metadata.name)}` "
+            f"shows their IDs and causes. Correct the rows, or the mapping and then set the annotation {RECOPY}."
+        )
+        found.append(Condition("DocumentsRejected", "True", "RowsLeftOut", message))
+    return found

@@ -1,0 +1,124 @@
+"""Run the worker of a SearchIndex, and read its report."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from datetime import datetime, timedelta
+
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.search import SearchIndex, SearchTarget
+from matriarch.common import pki
+from matriarch.common.documents import to_document
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.cluster.drift import comparable, is_there
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.monitor_client import Monitor
+from matriarch.kube.client import Object
+from matriarch.postgres.monitoring import METRICS_PORT
+from matriarch.resources import names, search
+from matriarch.search.config import Config, Report, Source
+
+RENEW_AFTER = timedelta(days=365)  # of a certificate's two years
+
+
+async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: Source) -> None:
+    """Write the worker's Secret and Deployment if they differ. Raises Refused or Unavailable."""
+    namespace, name, target = index.metadata.namespace, search.name(index.metadata.name), index.spec.target
+    await _check_secrets(env, namespace, target)
+    existing = {kind: await env.kube.get(kind, namespace, name) for kind in ("Secret", "Deployment")}
+    for kind, found in existing.items():
+        if found is not None and not _is_own(found, index):
+            raise Refused(f"{kind} {name} already exists. Give this SearchIndex another name.", reason="NameTaken")
+    definition = target.model_dump(include={"mappings", "settings"}, exclude_none=True)
+    host, images = names.write_host(cluster.name, namespace), env.settings.postgres_images
+    config = json.dumps(to_document(Config(source, host, target.url, target.index, definition)), sort_keys=True)
+    authority = await env.kube.get("Secret", namespace, names.authority(cluster.name))
+    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    files = {
+        "config.json": config,
+        "ca.crt": pki.text(await env.kube.get("Secret", namespace, names.backup_tls(cluster.name)), "ca.crt"),
+    }
+    for key, login in (("stream.pem", source.slot), ("read.pem", source.reader)):
+        files[key] = _certificate(pki.text(existing["Secret"], key), signer, login, env.now())
+    for desired in (
+        search.secret(index, cluster, files),
+        search.deployment(index, cluster, images[min(images)], config),
+    ):
+        if not is_there(comparable(desired), existing[desired["kind"]]):
+            await env.kube.apply(desired, manager=MANAGER)
+
+
+async def stop(env: Env, index: SearchIndex) -> None:
+    if (found := await _deployment(env, index)) and found["spec"]["replicas"]:
+        await _patch(env, found, {"replicas": 0})
+
+
+async def request_deletion(env: Env, index: SearchIndex) -> bool:
+    """Restart the worker so that it deletes the index. Return False if there is no worker."""
+    found = await _deployment(env, index)
+    spec = {"replicas": 1, "template": {"metadata": {"annotations": {search.DELETE_INDEX: "true"}}}}
+    if found and not is_there(spec, found["spec"]):
+        await _patch(env, found, spec)
+    return found is not None
+
+
+async def read_report(env: Env, index: SearchIndex) -> Report:
+    """Return the report of the current Pod, or a report that explains why there is none."""
+    name, deployment = index.metadata.name, await _deployment(env, index)
+    template = deployment["spec"]["template"]["metadata"] if deployment else None
+    for pod in await env.kube.list("Pod", index.metadata.namespace, {search.SEARCH_OF: name}):
+        metadata, address = pod["metadata"], (pod.get("status") or {}).get("podIP")
+        if (
+            address
+            and "deletionTimestamp" not in metadata
+            and template
+            and _annotations(template) <= _annotations(metadata)
+        ):
+            with suppress(Unavailable), env.places.waiting():
+                return await Monitor(metadata["name"], address).read(Report, "/status")
+    message = (
+        f"No worker responds yet. If this lasts, see `kubectl describe pod -l {search.SEARCH_OF}={name}`, and let the "
+        f"operator reach that Pod's port {METRICS_PORT}."
+    )
+    return Report("WorkerUnavailable", message)
+
+
+def _annotations(metadata: Object) -> set[tuple[str, str]]:
+    return set((metadata.get("annotations") or {}).items())
+
+
+def _certificate(stored: str, signer: pki.Pair, login: str, now: datetime) -> str:
+    """Return a certificate followed by its key: the stored one, unless it is old or from another CA."""
+    issued = pki.describe(stored)
+    if issued and now - issued.not_before < RENEW_AFTER and pki.signer(stored, signer.certificate):
+        return stored
+    pair = pki.issue(signer, login, (), now, server=False)
+    return pair.certificate + pair.key
+
+
+async def _check_secrets(env: Env, namespace: str, target: SearchTarget) -> None:
+    if target.credentials:
+        secret = await env.kube.get("Secret", namespace, name := target.credentials.secret_name)
+        if not pki.text(secret, "apiKey") and not (pki.text(secret, "username") and pki.text(secret, "password")):
+            message = f"Waiting for Secret {name} with the keys username and password, or apiKey."
+            raise Unavailable(message, reason="SecretMissing")
+    if target.ca:
+        secret, key = await env.kube.get("Secret", namespace, target.ca.secret_name), target.ca.key or "ca.crt"
+        if not pki.fingerprints(pki.text(secret, key)):
+            message = f"Waiting for Secret {target.ca.secret_name} with PEM certificates in the key {key}."
+            raise Unavailable(message, reason="SecretMissing")
+
+
+def _is_own(found: Object, index: SearchIndex) -> bool:
+    return bool((found["metadata"].get("labels") or {}).get(search.SEARCH_OF) == index.metadata.name)
+
+
+async def _deployment(env: Env, index: SearchIndex) -> Object | None:
+    found = await env.kube.get("Deployment", index.metadata.namespace, search.name(index.metadata.name))
+    return found if found and _is_own(found, index) and "deletionTimestamp" not in found["metadata"] else None
+
+
+async def _patch(env: Env, deployment: Object, spec: Object) -> None:
+    metadata = deployment["metadata"]
+    await env.kube.patch("Deployment", metadata["namespace"], metadata["name"], {"spec": spec})

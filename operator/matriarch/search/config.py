@@ -1,0 +1,54 @@
+"""What the controller and the worker exchange: the worker's configuration, and its report."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field
+from typing import Any
+
+STREAMING, COPYING, STARTING, DELETED = "Streaming", "Copying", "Starting", "IndexDeleted"
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The table of one SearchIndex, and the names of its objects in PostgreSQL."""
+
+    resource: str  # namespace/name
+    database: str
+    schema: str
+    table: str
+    columns: tuple[str, ...] = ()  # empty for all
+    bypass_row_security: bool = False
+
+    @property
+    def slot(self) -> str:
+        """The name of the slot, of the publication, and of the login that has REPLICATION."""
+        return "matriarch_search_" + hashlib.sha256(self.resource.encode()).hexdigest()[:12]
+
+    @property
+    def reader(self) -> str:
+        """The login that reads rows. That can run the table owner's casts, so this login has no REPLICATION."""
+        return f"{self.slot}_read"
+
+
+@dataclass(frozen=True, slots=True)
+class Config:
+    source: Source
+    host: str
+    url: str
+    index: str
+    index_definition: dict[str, Any] = field(default_factory=dict)  # mappings and settings
+    port: int = 5432
+
+
+@dataclass(slots=True)
+class Report:
+    """The worker's state. It ends up in the status, so it never has row content or credentials."""
+
+    reason: str = STARTING
+    message: str = "The worker is starting."
+    stalled: bool = False
+    lag_seconds: int | None = None  # None unless the index is complete and the worker has caught up once
+    copied_rows: int | None = None  # None unless a copy is running
+    estimated_rows: int | None = None
+    rejected: int | None = None

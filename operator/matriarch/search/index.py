@@ -1,0 +1,196 @@
+"""Write documents to an index, and keep the worker's state in the index's `_meta`, so that both are lost together.
+
+Every write has an external version that grows with each request and each session. A request that arrives late, or that
+comes from a replaced worker, therefore cannot overwrite a newer document.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import re
+import time
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from matriarch.common.documents import from_document, to_document
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.search.config import Config
+from matriarch.search.rows import BATCH_ROWS, Document
+from matriarch.search.target import Target, error_type
+
+MOST_REJECTED = 1000
+_LONGEST_ID = 512  # bytes
+_RETRY_PAUSES = (0.1, 0.5, 1, 2, 4, 8)  # seconds
+_BUSY = (429, 503)
+_SESSION_BITS = 30  # a version is the session's number, followed by a counter of this many bits
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class State:
+    """Stored in the index: do not rename the fields."""
+
+    owner: str
+    session: int = 0
+    fingerprint: str = ""  # of the table; empty if the slot does not continue this index
+    copy_version: int = 0  # during a copy, its first version; afterwards 0
+    copied_rows: int = 0
+    last_key: tuple[str, ...] = ()  # how far the copy has come
+    rejected: tuple[str, ...] = ()  # document IDs
+    more_rejected: bool = False
+
+
+class Index:
+    def __init__(self, target: Target, config: Config) -> None:
+        self.state = State(config.source.resource)
+        self.version = 0
+        self._target, self._config, self._path = target, config, f"/{config.index}"
+        # Writes require this alias. A write to the name of a deleted index would create it without its mappings.
+        self._alias = f"{config.index}-matriarch"
+
+    async def open(self) -> None:
+        """Create or adopt the index, and load its state. Raises Refused if the index belongs to something else."""
+        exists, stored = await self._load()
+        if not exists:
+            status, response = await self._target.request("PUT", self._path, self._config.index_definition, allow={400})
+            if status == 400:
+                cause = str(response["error"].get("reason"))[:500] if error_type(response) else "HTTP 400"
+                message = f"Cannot create the index: {cause}. Check target.mappings and target.settings."
+                raise Refused(message, reason="TargetRefused")
+        elif stored is None:
+            await self._target.request("POST", f"{self._path}/_refresh")
+            if (await self._target.request("GET", f"{self._path}/_count"))[1]["count"]:
+                raise self._taken("already has documents, which a copy would delete")
+        elif stored.owner != self.state.owner:
+            raise self._taken(f"belongs to SearchIndex {stored.owner}")
+        self.state = stored or self.state
+        # The engine ignores `require_alias` for deletions, which can therefore leave an empty index with this name.
+        if self._alias in (await self._target.request("GET", f"/{self._alias}/_alias", allow={404}))[1]:
+            if (await self._target.request("GET", f"/{self._alias}/_count"))[1]["count"]:
+                raise self._taken(f"needs the name {self._alias} for an alias")
+            await self._target.request("DELETE", f"/{self._alias}")
+        await self._target.request("PUT", f"{self._path}/_alias/{self._alias}")
+
+    async def claim(self) -> None:
+        """Start a session, whose versions are above all earlier ones. Call this only while holding the slot."""
+        # The clock helps if the stored number went back, as after a restore of the index.
+        self.state.session = max(self.state.session + 1, int(time.time()))
+        self.version = self.state.session << _SESSION_BITS
+        await self.save()
+
+    async def save(self) -> None:
+        body = {"_meta": {"matriarch": to_document(self.state)}}
+        await self._target.request("PUT", f"/{self._alias}/_mapping", body)
+
+    async def is_claimed(self) -> bool:
+        """Return False if the index was deleted or replaced, or another session has claimed it."""
+        _, stored = await self._load()
+        return stored is not None and (stored.owner, stored.session) == (self.state.owner, self.state.session)
+
+    async def delete(self) -> None:
+        """Delete the index, unless it belongs to something else."""
+        _, stored = await self._load()
+        if stored is not None and stored.owner == self.state.owner:
+            await self._target.request("DELETE", self._path, allow={404})
+
+    async def write(self, documents: Sequence[Document]) -> None:
+        """Index or delete the documents, and record the rejected ones. Their older versions are deleted."""
+        self.version += 1
+        invalid = {d.id: "invalid ID" for d in documents if not 0 < len(d.id.encode()) <= _LONGEST_ID}
+        rejected = await self._bulk([d for d in documents if d.id not in invalid], self.version)
+        await self._bulk([Document(each, None) for each in rejected], self.version)
+        rejected |= {d.id: "too large" for d in documents if d.is_too_large}
+        rejected |= {d.id: invalid[d.id] for d in documents if d.id in invalid and d.body}
+        for each, cause in list(rejected.items())[:10]:
+            log.warning("document %r was rejected: %s", each[:_LONGEST_ID], cause)
+        listed = set(self.state.rejected) - {d.id[:_LONGEST_ID] for d in documents}
+        listed |= {each[:_LONGEST_ID] for each in rejected}
+        if listed != set(self.state.rejected) and not self.state.more_rejected:
+            self.state.rejected = tuple(sorted(listed)[:MOST_REJECTED])
+            self.state.more_rejected = len(listed) > MOST_REJECTED
+            await self.save()
+
+    async def delete_older(self, version: int) -> AsyncIterator[None]:
+        """Delete the documents that were last written before `version`, and yield after each page."""
+        await self._target.request("POST", f"{self._path}/_refresh")
+        query = {"size": 4 * BATCH_ROWS, "_source": False, "version": True, "sort": ["_doc"]}
+        _, page = await self._target.request("POST", f"{self._path}/_search?scroll=5m", query)
+        while True:
+            if page["timed_out"] or page["_shards"]["successful"] < page["_shards"]["total"]:
+                raise Unavailable("Some shards of the index are unavailable.", reason="TargetUnavailable")
+            scroll = {"scroll_id": page["_scroll_id"]}
+            if not page["hits"]["hits"]:
+                await self._target.request("DELETE", "/_search/scroll", scroll, allow={403, 404})
+                return
+            old = [Document(hit["_id"], None) for hit in page["hits"]["hits"] if hit["_version"] < version]
+            await self._bulk(old, version, skip_newer=True)
+            yield
+            _, page = await self._target.request("POST", "/_search/scroll", {**scroll, "scroll": "5m"})
+
+    async def _bulk(self, documents: Sequence[Document], version: int, *, skip_newer: bool = False) -> dict[str, str]:
+        """Return the causes of rejections by ID. Raises Unavailable unless every other document is acknowledged."""
+        rejected: dict[str, str] = {}
+        for pause in _RETRY_PAUSES:
+            if not documents:
+                return rejected
+            body = b"".join(_action(document, version) for document in documents)
+            path = f"/{self._alias}/_bulk?require_alias=true"
+            status, response = await self._target.request("POST", path, body, allow={413, *_BUSY})
+            if status == 413 and len(documents) == 1:
+                return rejected | {documents[0].id: "too large"}
+            if status == 413:
+                for half in (documents[::2], documents[1::2]):
+                    rejected |= await self._bulk(half, version, skip_newer=skip_newer)
+                return rejected
+            if status not in _BUSY:
+                documents = _sort_results(documents, response["items"], rejected, skip_newer=skip_newer)
+            if not documents:
+                return rejected
+            await asyncio.sleep(pause)
+        message = "The target keeps answering HTTP 429 or 503: it is overloaded, or its disk is full."
+        raise Unavailable(message, reason="TargetUnavailable")
+
+    async def _load(self) -> tuple[bool, State | None]:
+        """Return whether the index exists, and its state if it has one."""
+        status, response = await self._target.request("GET", f"{self._path}/_mapping", allow={404})
+        if status == 404 and error_type(response) == "index_not_found_exception":
+            return False, None
+        if self._config.index not in response:
+            message = f"{self._config.url} has no ordinary index {self._config.index}. Check target.url, and that "
+            raise Refused(f"{message}target.index is not an alias or a data stream.", reason="TargetRefused")
+        stored = response[self._config.index]["mappings"].get("_meta", {}).get("matriarch")
+        return True, stored and from_document(State, stored)
+
+    def _taken(self, cause: str) -> Refused:
+        return Refused(f"Index {self._config.index} {cause}. Choose another target.index.", reason="IndexTaken")
+
+
+def _action(document: Document, version: int) -> bytes:
+    header = f'{{"_id":{json.dumps(document.id)},"version":{version},"version_type":"external_gte"}}'.encode()
+    if document.body is None:
+        return b'{"delete":%b}\n' % header
+    return b'{"index":%b}\n%b\n' % (header, document.body.replace(b"\n", b" "))  # a `json` column keeps its line breaks
+
+
+def _sort_results(
+    documents: Sequence[Document], items: list[dict[str, Any]], rejected: dict[str, str], *, skip_newer: bool
+) -> list[Document]:
+    """Add rejections to `rejected`, and return the documents to retry. Raises Unavailable for other errors."""
+    busy = []
+    for document, item in zip(documents, items, strict=True):
+        (result,) = item.values()
+        status, kind = result["status"], error_type(result)
+        if "error" not in result or (status == 409 and skip_newer):
+            continue
+        if status in _BUSY:
+            busy.append(document)
+        elif status == 400 and document.body is not None and kind != "index_closed_exception":
+            field = re.search(r"field \[([^\]]{1,100})\]", str(result["error"].get("reason")))
+            rejected[document.id] = f"{kind} in field {field[1]}" if field else kind
+        else:
+            raise Unavailable(f"A write to the index failed with HTTP {status} {kind}.", reason="TargetUnavailable")
+    return busy

@@ -1,0 +1,34 @@
+"""The status of a SearchIndex over a sequence of reconciles."""
+
+from datetime import UTC, datetime, timedelta
+
+from matriarch.controller.search.status import Observed, next_status
+from matriarch.search.config import Report
+from matriarch.search.publication import Slot
+from tests.api_manifests import manifest
+
+SLOT = Slot(active_pid=1, is_lost=False, is_local=True, lag_bytes=100, retained_bytes=(5 << 20) + 7)
+
+
+def test_lag_and_warnings_last_until_the_index_is_current():
+    found, start = manifest("SearchIndex"), datetime(2026, 3, 1, tzinfo=UTC)
+
+    def after(seconds, report, **more):
+        status = found["status"] = next_status(
+            found, Observed(report=report, **more), start + timedelta(seconds=seconds)
+        )
+        return status["lagSeconds"], {each["type"] for each in status["conditions"] if each["status"] == "True"}
+
+    current = Report("Streaming", lag_seconds=0, rejected=0)
+    assert after(0, current, slot=SLOT) == (0, {"Ready"})
+    settled = found["status"]
+    after(10, current, slot=SLOT)
+    assert found["status"] == settled
+    assert (settled["lagBytes"], settled["retainedWalBytes"]) == (0, 5 << 20)
+
+    assert after(20, Report("Streaming", lag_seconds=4, rejected=2), slot=SLOT) == (4, {"Ready", "DocumentsRejected"})
+    assert after(30, Report("TargetRefused", stalled=True), slot=SLOT) == (14, {"Stalled", "DocumentsRejected"})
+    assert after(40, current, dropped=SLOT) == (24, {"Reconciling", "SlotDropped"})
+    assert after(50, Report("Copying", copied_rows=9), slot=SLOT) == (34, {"Reconciling", "SlotDropped"})
+    assert found["status"]["progress"] == {"rows": 9}
+    assert after(60, current, slot=SLOT) == (0, {"Ready"})
