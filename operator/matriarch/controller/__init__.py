@@ -1,4 +1,4 @@
 """The controller process.
 
-Kopf's watches fill a work queue with keys. For each key, a reconciler gathers facts, computes a plan and executes it.
+Watches fill a work queue with keys. For each key, a reconciler gathers facts, computes a plan and executes it.
 """

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import resource
 import ssl
 import time
+from collections import OrderedDict
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -20,6 +23,7 @@ import aiohttp
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.handshake import load_pair
+from matriarch.controller.agent_connection import AgentConnection
 from matriarch.resources import names
 
 COMMON_NAME = "matriarch-controller"
@@ -27,6 +31,7 @@ PORT = 7443
 _LIFE = timedelta(hours=24)
 _CLUSTERS = 2000  # maximum number of cached TLS contexts
 _MOST = 1 << 20  # maximum size of a response, in bytes
+_IDLE = 60.0  # seconds after which an unused connection of `poll` is closed
 
 
 class AgentTimeout(Unavailable):
@@ -53,15 +58,46 @@ class AgentCredentials:
 class AgentClient:
     """Calls agents from a single event loop.
 
-    It caches one TLS context per cluster. Connections are not reused, because Pods can be replaced at any time.
+    It caches one TLS context per cluster. Only `poll` reuses connections, because Pods can be replaced at any time.
     """
 
     _contexts: dict[tuple[str, str], tuple[str, float, ssl.SSLContext]] = field(default_factory=dict)
     _session: aiohttp.ClientSession | None = None
+    _kept: OrderedDict[str, AgentConnection] = field(default_factory=OrderedDict)  # by host, least recently used first
 
     async def status(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         """Return the agent's status. Raises Unavailable if the agent does not respond within `limit` seconds."""
         return await self._call("GET /v1/status", credentials, instance, ip, limit=limit)
+
+    async def poll(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
+        """Like `status`, but keep the connection for the next poll. A handshake costs the CPU of dozens of polls."""
+        host = credentials.host(instance)
+        try:
+            async with asyncio.timeout(limit):
+                context = await self._context(credentials)
+                if (kept := self._kept.pop(host, None)) is not None:
+                    if kept.address == (ip, PORT) and kept.context is context:
+                        with suppress(OSError):  # the agent may have restarted
+                            return await self._poll(host, kept, connect=False)
+                    kept.close()
+                return await self._poll(host, AgentConnection((ip, PORT), host, context), connect=True)
+        except (OSError, ValueError) as e:
+            raise Unavailable(f"{instance}: /v1/status: {type(e).__name__} {e}".strip()) from e
+
+    async def _poll(self, host: str, connection: AgentConnection, *, connect: bool) -> dict[str, Any]:
+        try:
+            if connect:
+                await connection.connect()
+            parsed = json.loads(await connection.read_status(_MOST))
+        except BaseException:
+            connection.close()
+            raise
+        self._kept[host] = connection
+        most = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+        idle_since = time.monotonic() - _IDLE
+        while self._kept and (len(self._kept) > most or next(iter(self._kept.values())).used_at < idle_since):
+            self._kept.popitem(last=False)[1].close()
+        return parsed if isinstance(parsed, dict) else {}
 
     async def switchover(
         self, credentials: AgentCredentials, instance: str, ip: str, to: str, *, limit: float = 5.0
@@ -98,7 +134,9 @@ class AgentClient:
         await self._call("POST /v1/elect", credentials, instance, ip, body={"reason": reason}, limit=limit)
 
     async def close(self) -> None:
-        """Close the HTTP session."""
+        """Close all connections."""
+        while self._kept:
+            self._kept.popitem()[1].close()
         if self._session is not None:
             await self._session.close()
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.cluster.mutated_objects import MutatedObjects
 from matriarch.controller.cluster.upgrades import ImageCanary, Upgrades
+from matriarch.controller.cluster.view import SettledCluster
 from matriarch.controller.concurrency import WorkerSlots
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.settings import Settings
@@ -21,7 +22,7 @@ MANAGER = "matriarch-controller"
 class Env:
     """The dependencies that all reconcilers of a process share.
 
-    Reconcilers keep no state of their own, because the next reconcile may run on another controller replica.
+    Reconcilers keep only state that they can rebuild, because the next reconcile may run on another replica.
     """
 
     kube: Kube
@@ -33,6 +34,8 @@ class Env:
     upgrades: Upgrades = field(default_factory=Upgrades)
     rewritten: MutatedObjects = field(default_factory=MutatedObjects)
     places: WorkerSlots = field(default_factory=WorkerSlots)
+    settled: dict[Key, SettledCluster | None] = field(default_factory=dict)
+    """An entry for every cluster. It is None while the cluster needs full reconciles instead of health checks."""
 
     def enqueue(self, kind: str, namespace: str, name: str) -> None:
         """Queue a reconcile of another object, such as the owner of the current one."""

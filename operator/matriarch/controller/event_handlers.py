@@ -1,11 +1,16 @@
-"""The Kopf event handlers, which turn watch events into keys in the work queue.
+"""The event handlers, which turn watch events into keys in the work queue.
 
-Create, update, delete and timer handlers are not used, because they keep state in annotations, add finalizers and cause
-a burst of patches at every start. Kopf only lists and watches. The level-triggered work is in `reconcile.py`.
+Kopf's other handlers are not used, because they keep state in annotations, add finalizers and cause a burst of
+patches at every start. Kopf only lists and watches. The level-triggered work is in `reconcile.py`.
+
+Kopf watches the custom resources. The objects that they own are watched directly, because a thousand clusters have over
+30,000 of them and renew 100 Leases a second (docs/decisions/health-checks.md).
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
@@ -14,11 +19,14 @@ from typing import Any
 
 import kopf
 
+from matriarch.controller.cluster.facts import is_ready
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease_codec import ANNOTATION, decode, encode
+from matriarch.kube.client import Kube
 from matriarch.kube.kinds import GROUP, KINDS
+from matriarch.kube.watch import follow_objects
 from matriarch.resources.names import CLUSTER_LABEL, MANAGED_BY, NAME
 
 OWNED = (
@@ -36,6 +44,8 @@ OWNED = (
     "RoleBinding",
     "Deployment",
 )
+
+log = logging.getLogger(__name__)
 
 _PAGE = 100  # resources per page of a watch's initial list
 
@@ -57,9 +67,15 @@ class LeaseWatchState:
 
 
 class EventHandlers:
-    """Turns watch events into queue keys. `put` is called on Kopf's thread with a key and its delay in seconds."""
+    """Turns watch events into queue keys.
 
-    def __init__(self, put: Callable[[Key, float], None], roots: Iterable[str], own_lease: tuple[str, str]) -> None:
+    `put` is called on any thread, with a key and its delay in seconds. The delay is None for an object that was only
+    listed, which is routine work because it has probably not changed.
+    """
+
+    def __init__(
+        self, put: Callable[[Key, float | None], None], roots: Iterable[str], own_lease: tuple[str, str]
+    ) -> None:
         self.watched = LeaseWatchState()
         self._put = put
         self.roots = frozenset(roots)
@@ -68,46 +84,63 @@ class EventHandlers:
         self._seen: dict[tuple[str, str, str], bytes] = {}
 
     def register(self, registry: kopf.OperatorRegistry, settings: kopf.OperatorSettings) -> None:
-        """Register watches on the custom resources and on all objects that carry the operator's label."""
+        """Register Kopf's watches: on the custom resources, and on the controller's own Lease."""
         settings.watching.chunk_size = _PAGE
         for kind in sorted(self.roots):
             _on_event(registry, kind, self._resource)
-        for kind in OWNED:
-            row = KINDS[kind]
-            settings.watching.label_selectors[row.group, row.version, row.plural] = MANAGED_BY
-            _on_event(registry, kind, self._owned)
+        row = KINDS["Lease"]
+        settings.watching.field_selectors[row.group, row.version, row.plural] = f"metadata.name={self._own_lease[1]}"
+        _on_event(registry, "Lease", self._leader_lease)
+
+    async def follow_owned(self, kube: Kube, namespace: str | None) -> None:
+        """Watch all objects that carry the operator's label, until cancelled."""
+
+        def handle(event_type: str, body: Mapping[str, Any]) -> None:
+            try:
+                self.owned(event_type, body)
+            except Exception:  # any user can label an object, and its content must not stop the controller
+                log.exception("cannot handle an event of %s %s", body["kind"], body["metadata"]["name"])
+
+        label, value = MANAGED_BY.split("=")
+        async with asyncio.TaskGroup() as watches:
+            for kind in OWNED:
+                watches.create_task(follow_objects(kube, kind, namespace, {label: value}, handle))
 
     async def _resource(self, event: Mapping[str, Any], body: Mapping[str, Any], **_: Any) -> None:
-        kind, metadata = body["kind"], body["metadata"]
+        kind, metadata, event_type = body["kind"], body["metadata"], event.get("type") or "LISTED"
         METRICS.events[kind] += 1
         if kind == "DatabaseCluster":
             _show(event, body)
         # The controller's own status updates also cause events. They need no reconcile.
-        if self._news(event, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"):
-            self._put(Key(kind, metadata["namespace"], metadata["name"]), 0)
+        if self._news(event_type, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"):
+            self._put(Key(kind, metadata["namespace"], metadata["name"]), None if event_type == "LISTED" else 0)
 
-    async def _owned(self, event: Mapping[str, Any], body: Mapping[str, Any], **_: Any) -> None:
-        kind, metadata = body["kind"], body["metadata"]
+    async def _leader_lease(self, body: Mapping[str, Any], **_: Any) -> None:
+        if (body["metadata"].get("namespace"), body["metadata"]["name"]) == self._own_lease:
+            self.watched.own_renewal = (body.get("spec") or {}).get("renewTime") or ""
+            self.watched.seen_at = time.monotonic()
+
+    def owned(self, event_type: str, body: Mapping[str, Any]) -> None:
+        """Queue the owners of an object that carries the operator's label."""
+        kind, metadata, listed = body["kind"], body["metadata"], event_type == "LISTED"
         METRICS.events[kind] += 1
-        if kind == "Lease":
-            if (metadata.get("namespace"), metadata["name"]) == self._own_lease:
-                self.watched.own_renewal = (body.get("spec") or {}).get("renewTime") or ""
-                self.watched.seen_at = time.monotonic()
-                return
-            # The holder renews the Lease every few seconds. Only a new epoch or a state change needs a reconcile.
-            if not self._news(event, _without_renewal(body), "annotations", "deletionTimestamp"):
-                return
-        elif kind == "EndpointSlice" and not self._news(event, body, "labels", "ownerReferences"):
+        # The holder renews the Lease every few seconds. Only a new epoch or a state change needs a reconcile.
+        if kind == "Lease" and not self._news(event_type, _without_renewal(body), "annotations", "deletionTimestamp"):
+            return
+        if kind == "EndpointSlice" and not self._news(event_type, body, "labels", "ownerReferences"):
             return  # the agents manage the endpoints
         if kind == "Pod" and (cluster := (metadata.get("labels") or {}).get(CLUSTER_LABEL)):
-            self._put(Key("Election", metadata["namespace"], cluster), 0)
+            # An election cannot wait for the routine work of a new leader.
+            is_routine = listed and is_ready(body.get("status") or {})
+            self._put(Key("Election", metadata["namespace"], cluster), None if is_routine else 0)
         for key in owners(body, self.roots):
-            self._put(key, CLIENTS_FIRST if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0)
+            delay = CLIENTS_FIRST if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0
+            self._put(key, None if listed else delay)
 
-    def _news(self, event: Mapping[str, Any], body: Mapping[str, Any], *fields: str) -> bool:
+    def _news(self, event_type: str, body: Mapping[str, Any], *fields: str) -> bool:
         metadata = body["metadata"]
         key = (body["kind"], metadata.get("namespace", ""), metadata["name"])
-        if event.get("type") == "DELETED":
+        if event_type == "DELETED":
             self._seen.pop(key, None)
             return True
         # Store only a digest: any user who can create a Backup can also give it very large annotations.
@@ -131,9 +164,11 @@ def _without_renewal(body: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the Lease without the WAL position, which the primary updates with every renewal in async mode."""
     metadata = body["metadata"]
     annotations = metadata.get("annotations") or {}
+    if '"wal"' not in annotations.get(ANNOTATION, ""):
+        return body
     try:
         text = encode(replace(decode(annotations[ANNOTATION]), wal=None))
-    except (KeyError, ValueError):
+    except ValueError:
         return body  # an unreadable Lease needs a reconcile
     return {**body, "metadata": {**metadata, "annotations": {**annotations, ANNOTATION: text}}}
 

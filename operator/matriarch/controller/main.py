@@ -10,11 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import resource
 import signal
 import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import matriarch.controller.backup.reconcile
 import matriarch.controller.cluster.election_trigger
@@ -100,14 +102,18 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
         loop = asyncio.get_running_loop()
         roots = [k for k in RECONCILERS if k in KINDS]
 
-        def put(key: Key, seconds: float) -> None:
-            loop.call_soon_threadsafe(env.queue.add_after, key, seconds)
+        def put(key: Key, seconds: float | None) -> None:
+            if seconds is not None:
+                loop.call_soon_threadsafe(partial(env.queue.add_after, key, seconds, urgent=True))
+            else:
+                loop.call_soon_threadsafe(partial(env.queue.add, key, urgent=False))
 
         feed = EventHandlers(put, roots, (env.settings.lock_namespace, LOCK))
         health.echo, health.active_since, health.active = _echo(leadership, feed.watched), time.time(), True
         stopping = asyncio.create_task(stop.wait(), name="stopping")
         watching = asyncio.create_task(watch(feed, env), name="watching")
         working = [
+            asyncio.create_task(feed.follow_owned(env.kube, env.settings.watch_namespace or None), name="following"),
             asyncio.create_task(work(env), name="working"),
             asyncio.create_task(resync(env), name="resync"),
         ]
@@ -158,6 +164,8 @@ async def _main(settings: Settings) -> None:
 def main() -> int:
     """Run the controller. Return 0 after SIGTERM, or 1 if a prerequisite is missing or a background task fails."""
     configure_logging()
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # health checks keep a socket per instance
     try:
         asyncio.run(_main(operator_settings.from_environment()))
     except MatriarchError as e:

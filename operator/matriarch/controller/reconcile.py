@@ -100,6 +100,8 @@ async def resync(env: Env) -> None:
                 continue
             for obj in found:
                 key = Key(kind, obj["metadata"]["namespace"], obj["metadata"]["name"])
+                if kind == "DatabaseCluster" and env.settled.setdefault(key, None) is not None:
+                    continue  # a settled cluster has scheduled its next full reconcile
                 env.queue.add_after(key, random.uniform(0, env.settings.resync))  # noqa: S311 - jitter, not a secret
             if kind == "DatabaseCluster":
                 METRICS.forget_missing(seen, {(o["metadata"]["namespace"], o["metadata"]["name"]) for o in found})

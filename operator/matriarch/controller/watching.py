@@ -140,7 +140,21 @@ def _kopf_settings() -> kopf.OperatorSettings:
     s.networking.request_timeout = 30
     s.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period
     s.persistence.finalizer = "matriarch.dev/operator"  # never set; overridden so that Kopf's default never appears
+    s.persistence.diffbase_storage = _NoDiffs()
     return s
+
+
+class _NoDiffs(kopf.DiffBaseStorage):
+    """Event handlers get no diffs, but by default Kopf copies every object that it receives in order to compute one."""
+
+    def build(self, **_: object) -> kopf.BodyEssence:
+        return {}
+
+    def fetch(self, **_: object) -> None:
+        return None
+
+    def store(self, **_: object) -> None:
+        return None
 
 
 class _Login(kopf.ConnectionInfo):

@@ -13,7 +13,7 @@ import logging
 import random
 import re
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, Protocol
 
@@ -35,7 +35,13 @@ class WatchClient(Protocol):
     """The two API client methods that a watch needs."""
 
     async def list_with_version(
-        self, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None, name: str | None
+        self,
+        kind: str,
+        namespace: str | None,
+        *,
+        labels: Mapping[str, str] | None,
+        name: str | None,
+        keep: Callable[[Object], Object | None] | None = None,
     ) -> tuple[list[Object], str]: ...
 
     def stream(
@@ -86,12 +92,54 @@ async def watch_objects(
         except (Unavailable, ApiError) as e:
             problem = e
         failures = 1 if time.monotonic() - started > _SETTLED else failures + 1
-        pause = min(_LAST_RETRY, _FIRST_RETRY * 2 ** min(failures - 1, 10)) * random.uniform(0.5, 1.0)  # noqa: S311 - jitter, not security
         if failures >= 3:
             version = None  # after an etcd restore, the server may reject this version indefinitely
         if failures in {3, 10, 100}:  # one or two failures are normal when the API server restarts
             log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", problem)
-        await asyncio.sleep(pause)
+        await asyncio.sleep(_pause(failures))
+
+
+async def follow_objects(
+    kube: WatchClient,
+    kind: str,
+    namespace: str | None,
+    labels: Mapping[str, str],
+    handle: Callable[[str, Object], None],
+) -> None:
+    """Call `handle` with every event until cancelled, and keep nothing in memory. This suits very many objects.
+
+    At the start and after a gap, every object is reported as `LISTED`. A deletion during a gap is not reported.
+    """
+
+    def listed(obj: Object) -> None:
+        handle("LISTED", {**obj, "kind": kind})
+
+    version: str | None = None
+    failures = 0  # attempts since the last event or bookmark
+    while True:
+        try:
+            if version is None:
+                _, version = await kube.list_with_version(kind, namespace, labels=labels, name=None, keep=listed)
+            lines = kube.stream(kind, namespace, _query(labels, None, version), inactivity=INACTIVITY)
+            async with aclosing(lines):  # type: ignore[type-var] # the protocol hides that this is an async generator
+                async for line in lines:
+                    event, obj = _parse(line, kind)
+                    version, failures = obj["metadata"]["resourceVersion"], 0
+                    if event != "BOOKMARK":
+                        handle(event, obj)
+        except Gone:
+            version = None
+        except (Unavailable, ApiError) as e:
+            if failures in {2, 10, 100}:  # one or two failures are normal when the API server restarts
+                log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", e)
+        failures += 1
+        if failures >= 3:
+            version = None  # after an etcd restore, the server may never reach this version
+        await asyncio.sleep(_pause(failures))
+
+
+def _pause(failures: int) -> float:
+    return min(_LAST_RETRY, _FIRST_RETRY * 2.0 ** min(failures - 1, 10)) * random.uniform(0.5, 1.0)  # noqa: S311
 
 
 def selectors(

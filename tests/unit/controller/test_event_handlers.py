@@ -41,7 +41,7 @@ async def put(*bodies: dict[str, Any], kind: str = "MODIFIED") -> list[tuple[Key
     keys: list[tuple[Key, float]] = []
     feed = EventHandlers(lambda key, seconds: keys.append((key, seconds)), ["DatabaseCluster"], ("", ""))
     for body in bodies:
-        await feed._owned({"type": kind}, body)
+        feed.owned(kind, body)
     return keys
 
 
@@ -58,6 +58,14 @@ async def test_an_election_is_looked_at_at_once_and_the_cluster_when_clients_are
     assert await put(lease(ASYNC)) == [(cluster, CLIENTS_FIRST)]
     secret = {"kind": "Secret", "metadata": pod["metadata"]}
     assert await put(secret) == [(cluster, 0)]
+
+
+async def test_listed_objects_are_routine_work_except_for_the_election_of_an_unready_pod() -> None:
+    pod = {"kind": "Pod", "metadata": {"namespace": "prod", "name": "orders-1", "labels": {CLUSTER_LABEL: "orders"}}}
+    ready = pod | {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+    cluster, election = Key("DatabaseCluster", "prod", "orders"), Key("Election", "prod", "orders")
+    assert await put(ready, kind="LISTED") == [(election, None), (cluster, None)]
+    assert await put(pod, kind="LISTED") == [(election, 0), (cluster, None)]
 
 
 async def test_one_that_cannot_be_read_or_is_gone_is_news() -> None:

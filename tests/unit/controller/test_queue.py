@@ -64,3 +64,27 @@ async def test_how_long_a_key_fails_counts_from_its_first_failure_and_ends_with_
     assert queue.failing() == {USERS: 10}
     queue.retry(ORDERS)
     assert queue.failing() == {ORDERS: 0, USERS: 10}
+
+
+async def test_changes_and_routine_work_take_turns() -> None:
+    queue = WorkQueue()
+    keys = [Key("DatabaseCluster", "prod", f"db{n}") for n in range(6)]
+    for key in keys:
+        queue.add(key, urgent=False)
+    queue.add(keys[5])
+    queue.add_after(keys[4], 0.01, urgent=True)
+    queue.add(keys[5], urgent=False)
+    await asyncio.sleep(0.05)
+    assert [keys.index(await queue.get()) for _ in keys] == [5, 0, 4, 1, 2, 3]
+    assert queue.waiting == 0
+
+
+async def test_a_change_during_a_reconcile_stays_urgent() -> None:
+    queue = WorkQueue()
+    queue.add(ORDERS, urgent=False)
+    await queue.get()
+    queue.add(USERS, urgent=False)
+    queue.add(ORDERS)
+    queue.add(ORDERS, urgent=False)
+    queue.done(ORDERS)
+    assert [await queue.get(), await queue.get()] == [ORDERS, USERS]

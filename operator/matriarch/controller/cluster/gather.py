@@ -70,6 +70,7 @@ LISTED = (
     "PodDisruptionBudget",
     "Deployment",
 )
+_FEW_CLUSTERS = 20  # with more, reconciles share the connections of the health checks to save TLS handshakes
 
 
 async def resource_of(key: Key, env: Env) -> Object | None:
@@ -239,21 +240,27 @@ def _store_lease(lease: Object | None, view: ClusterView) -> str:
     return ""
 
 
+def agent_addresses(view: ClusterView) -> dict[str, str]:
+    """Return the IP address of each running Pod."""
+    return {
+        name: pod.ip
+        for (kind, name), obj in view.existing.items()
+        if kind == "Pod" and (pod := cluster_facts.pod(obj)).ip and pod.running
+    }
+
+
 async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
     """Query the agents of all running Pods, and return their responses by instance name."""
     credentials = status_credentials(view)
     if credentials is None:
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000
-    targets = {
-        name: pod.ip
-        for (kind, name), obj in view.existing.items()
-        if kind == "Pod" and (pod := cluster_facts.pod(obj)).ip and pod.running
-    }
+    targets = agent_addresses(view)
+    ask = env.agents.poll if len(env.settled) > _FEW_CLUSTERS else env.agents.status
 
     async def one(instance: str, ip: str) -> Mapping[str, Any] | None:
         try:
-            return await env.agents.status(credentials, instance, ip, limit=limit)
+            return await ask(credentials, instance, ip, limit=limit)
         except MatriarchError:
             return None  # the missing response is itself a fact for the plan
 

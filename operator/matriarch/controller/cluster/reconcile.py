@@ -15,6 +15,7 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.cluster.cleanup import sweep
 from matriarch.controller.cluster.execute import NotGrown, execute
 from matriarch.controller.cluster.gather import gather, resource_of
+from matriarch.controller.cluster.health_check import settle
 from matriarch.controller.cluster.metadata import sync_metadata
 from matriarch.controller.cluster.replica_sync import advance_sync, sooner_while_running
 from matriarch.controller.cluster.spec import Unreadable
@@ -47,10 +48,12 @@ MEANWHILE = 5.0
 @reconciles("DatabaseCluster")
 async def reconcile_cluster(key: Key, env: Env) -> float | None:
     """Reconcile one cluster, and return the seconds until its next reconcile."""
+    env.settled[key] = None
     resource = await resource_of(key, env)
     if resource is None or "deletionTimestamp" in resource["metadata"]:
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # removes the cluster's backup metrics
         env.upgrades.seen(key, None)
+        env.settled.pop(key, None)
         return await sweep(key, env)
     autoscaler.wake(env, resource)
     cache.wake(env, resource)
@@ -98,7 +101,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
         return MEANWHILE  # the volume may never grow, and other work is in progress
     if isinstance(refused, WebhookUnavailable):
         return MEANWHILE  # the webhook is usually just restarting
-    return sooner_while_running(view, plan.requeue) if refused is None else REFUSED_AGAIN
+    return settle(key, view, plan, sooner_while_running(view, plan.requeue), env) if refused is None else REFUSED_AGAIN
 
 
 def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:

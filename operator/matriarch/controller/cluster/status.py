@@ -61,13 +61,22 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
     resource = view.resource
     before = own_fields(resource.get("status") or {})
     wanted = status_of(view, failed or plan.verdict, memory)
+    if not has_changed(before, wanted) and not is_progress_due(view, before, wanted):
+        return False
+    view.resource = await write(resource, wanted, env) or resource
+    return True
+
+
+def has_changed(before: Object, wanted: Object) -> bool:
+    """Return whether two statuses differ in more than the values that change constantly."""
+    return _without_volatile(before) != _without_volatile(wanted)
+
+
+def is_progress_due(view: ClusterView, before: Object, wanted: Object) -> bool:
+    """Return whether the constantly changing values have changed, and were last reported a sync interval ago."""
     interval = timedelta(milliseconds=view.blueprint.defaults.sync_interval_milliseconds)
     reported = cluster_facts.parse_timestamp(before.get("reportedAt"))
-    fresh = reported is not None and view.now - reported < interval
-    if _without_volatile(before) == _without_volatile(wanted) and (fresh or _moving(before) == _moving(wanted)):
-        return False
-    await write(resource, wanted, env)
-    return True
+    return (reported is None or view.now - reported >= interval) and _moving(before) != _moving(wanted)
 
 
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
@@ -85,14 +94,19 @@ async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
         await write(resource, wanted, env)
 
 
-async def write(resource: Object, status: Object, env: Env) -> None:
-    """Apply all status fields that this reconciler owns. Do nothing if the resource has been deleted."""
+async def write(resource: Object, status: Object, env: Env, *, if_unchanged: bool = False) -> Object | None:
+    """Apply all status fields that this reconciler owns. Return the resource, or None if it has been deleted.
+
+    With `if_unchanged`, raise Conflict if the resource has changed since it was read.
+    """
     metadata = {"name": resource["metadata"]["name"], "namespace": resource["metadata"]["namespace"]}
+    if if_unchanged:
+        metadata["resourceVersion"] = resource["metadata"]["resourceVersion"]
     made = {"kind": resource["kind"], "apiVersion": resource["apiVersion"], "metadata": metadata, "status": status}
     try:
-        await env.kube.apply_status(made, manager=MANAGER)
+        return await env.kube.apply_status(made, manager=MANAGER)
     except NotFound:
-        return
+        return None
 
 
 def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:

@@ -64,6 +64,16 @@ class ClusterView:
         return agent_credentials(self.blueprint.namespace, self.blueprint.name, self.authority)
 
 
+@dataclass(frozen=True, slots=True)
+class SettledCluster:
+    """What the health checks of a cluster remember from its last full reconcile. See `health_check.py`."""
+
+    view: ClusterView  # without the Kubernetes objects
+    credentials: AgentCredentials | None
+    addresses: Mapping[str, str]  # of the running Pods
+    gathered: Mapping[str, list[Any]]  # the parts of each agent's status on which other facts depend
+
+
 def agent_credentials(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
     """Return the credentials for calling a cluster's agents, or None if its CA Secret has no key pair."""
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")

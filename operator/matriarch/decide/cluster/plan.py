@@ -164,10 +164,12 @@ def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: f
     """Return the seconds until the next reconcile of a cluster that is not ready and has nothing to do.
 
     The delay is a sixtieth of the time that it has not been ready, because a node can be down for days and each
-    reconcile examines everything. Pod events still trigger a reconcile at once.
+    reconcile examines everything. While no Pod runs there is no agent to poll, so the delay grows much faster. Pod
+    events still trigger a reconcile at once.
     """
     lasts = (now - memory.not_ready_since).total_seconds() if memory.not_ready_since is not None else 0.0
-    return max(soonest, min(lasts / 60, facts.desired.health_interval))
+    has_agents = any(i.pod is not None and i.pod.running for i in facts.instances)
+    return max(soonest, min(lasts / 60 if has_agents else lasts, facts.desired.health_interval))
 
 
 def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:

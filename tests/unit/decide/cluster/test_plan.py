@@ -323,6 +323,17 @@ def test_what_lasts_is_looked_at_less_often() -> None:
         assert plan.requeue == again
 
 
+def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
+    w = world(3)
+    w.settle()
+    facts = w.facts()
+    pending = tuple(replace(i, agent=None, pod=replace(i.pod, running=False, ready=False)) for i in facts.instances)
+    for since, again in ((0, 1.0), (4, 4.0), (60, w.desired.health_interval)):
+        memory = replace(w.memory, not_ready_since=w.now - timedelta(seconds=since))
+        plan = decide(replace(facts, instances=pending, memory=memory), w.now)
+        assert (plan.actions, plan.requeue) == ((), again)
+
+
 def test_a_failed_switchover_pauses() -> None:
     w = ready(3)
     w.desired = replace(w.desired, primary="orders-2")

@@ -1,0 +1,79 @@
+"""A TLS connection to one agent that stays open between health checks, and can only request the agent's status.
+
+A controller may hold thousands of them. It uses the socket directly, because an asyncio transport reserves 256 KiB for
+each TLS connection, and aiohttp needs four times the CPU for a request (docs/decisions/health-checks.md).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+_REQUEST = b"GET /v1/status HTTP/1.1\r\nHost: agent\r\n\r\n"
+_CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\r\n", re.IGNORECASE)
+_RECORD = 16 << 10  # bytes; the largest TLS record
+
+
+class AgentConnection:
+    """The caller sets the timeouts, and must close the connection after any error or cancellation."""
+
+    def __init__(self, address: tuple[str, int], host: str, context: ssl.SSLContext) -> None:
+        self.address, self.context, self.used_at = address, context, time.monotonic()
+        self._host = host
+        self._socket = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
+
+    async def connect(self) -> None:
+        """Connect, and verify that the agent's certificate is for `host`. Raises OSError."""
+        self._socket.settimeout(0)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(self._socket, self.address)
+        self._socket = self.context.wrap_socket(self._socket, server_hostname=self._host, do_handshake_on_connect=False)
+        await self._when_ready(self._socket.do_handshake)
+
+    async def read_status(self, max_bytes: int) -> bytes:
+        """Return the body of a successful response. Raises OSError, or ValueError for any other response."""
+        self.used_at = time.monotonic()
+        await self._when_ready(lambda: self._socket.send(_REQUEST))
+        received = bytearray()
+        while (end := received.find(b"\r\n\r\n")) < 0:
+            if len(received) > _RECORD:
+                raise ValueError("the response's header is too long")
+            received += await self._receive()
+        length = _CONTENT_LENGTH.search(received, 0, end + 2)
+        if not received.startswith(b"HTTP/1.1 200 ") or length is None or (size := int(length[1])) > max_bytes:
+            raise ValueError("the response is an error, or has no acceptable length")
+        while len(received) < end + 4 + size:
+            received += await self._receive()
+        return bytes(received[end + 4 :])
+
+    def close(self) -> None:
+        self._socket.close()
+
+    async def _receive(self) -> bytes:
+        if data := await self._when_ready(lambda: self._socket.recv(_RECORD)):
+            return data
+        raise ConnectionResetError("the agent closed the connection")
+
+    async def _when_ready(self, operation: Callable[[], T]) -> T:
+        """Repeat a non-blocking TLS operation until the socket lets it finish."""
+        loop, descriptor = asyncio.get_running_loop(), self._socket.fileno()
+        while True:
+            try:
+                return operation()
+            except ssl.SSLWantReadError:
+                add, remove = loop.add_reader, loop.remove_reader
+            except ssl.SSLWantWriteError:
+                add, remove = loop.add_writer, loop.remove_writer
+            ready = asyncio.Event()
+            add(descriptor, ready.set)
+            try:
+                await ready.wait()
+            finally:
+                remove(descriptor)
