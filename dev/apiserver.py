@@ -33,6 +33,7 @@ class ApiServer:
 
     folder: Path
     port: int
+    etcd_port: int = 0
 
     @property
     def kubeconfig(self) -> Path:
@@ -41,6 +42,10 @@ class ApiServer:
     @property
     def url(self) -> str:
         return f"https://{ADDRESS}:{self.port}"
+
+    @property
+    def etcd_url(self) -> str:
+        return f"http://{ADDRESS}:{self.etcd_port}"
 
     def stop(self) -> None:
         """Kill the API server; etcd keeps its data."""
@@ -68,22 +73,21 @@ def running(folder: Path) -> Iterator[ApiServer]:
     """An API server with its own etcd and ports for as long as the block lasts."""
     binary = programs.ensure("kubebox")
     processes = Processes(folder)
-    server = ApiServer(folder, free_port(ADDRESS))
+    server = ApiServer(folder, free_port(ADDRESS), free_port(ADDRESS))
     certificates = folder / "pki"
     authority = pki.Authority.create(certificates, "matriarch-apiserver")
     pki.service_account_keys(certificates)
     authority.issue("apiserver", "kube-apiserver", names=[ADDRESS, "localhost"])
     authority.issue("admin", "admin", ["system:masters"])
     pki.kubeconfig(certificates, "admin", server.url, "apiserver", server.kubeconfig)
-    client, peer = free_port(ADDRESS), free_port(ADDRESS)
     try:
-        processes.start(ETCD, etcd_command(binary, folder / "etcd", ADDRESS, client, peer))
+        processes.start(ETCD, etcd_command(binary, folder / "etcd", ADDRESS, server.etcd_port, free_port(ADDRESS)))
         processes.start(
             API_SERVER,
             api_server_command(
                 binary,
                 certificates,
-                etcd=f"http://{ADDRESS}:{client}",
+                etcd=server.etcd_url,
                 address=ADDRESS,
                 port=server.port,
                 services="10.255.0.0/16",
