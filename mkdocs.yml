@@ -130,3 +130,4 @@ nav:
       - decisions/search-index.md
       - decisions/admission-policies.md
       - decisions/kubernetes-client.md
+      - decisions/health-checks.md
