@@ -19,7 +19,7 @@ from matriarch.agent.postgres.facts import CloneProgress
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.timeline import follows
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import POSTGRES_VERSION, Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -265,7 +265,8 @@ async def test_a_rewind_that_gets_no_connection_can_be_tried_again(box: Box) -> 
 
 async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
     """As it comes from a server that was set up elsewhere."""
-    monkeypatch.setattr(datadir, "_INITDB", tuple(o for o in datadir._INITDB if o != "--data-checksums"))
+    without = () if POSTGRES_VERSION == "17" else ("--no-data-checksums",)
+    monkeypatch.setattr(datadir, "_INITDB", (*(o for o in datadir._INITDB if o != "--data-checksums"), *without))
     box.template = box.root / "template"
     one, two = await _diverged(box)
     assert await two.value("SHOW data_checksums") == "off"
