@@ -129,7 +129,7 @@ def test_our_verdict_on_a_value_is_postgresqls(pg_rootfs: Rootfs) -> None:
             refused_by_us.append(case)
         if error == "true" and not validate({case.name: case.value}, POSTGRES_VERSION):
             missed_by_us.append(case)
-    assert not missed_by_us, "PostgreSQL refuses what we take"
+    assert not missed_by_us, f"PostgreSQL refuses what we take: {sorted({case.name for case in missed_by_us})}"
     assert not refused_by_us, "we refuse what PostgreSQL takes"
     assert len(cases) > 2500
     assert {"true", "false"} == set(answers)

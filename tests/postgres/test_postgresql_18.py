@@ -17,10 +17,12 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
 from matriarch.postgres.version import MAJOR_VERSIONS, MajorVersion
 from matriarch.repository.spec import LocalStore, StoreSpec
+from tests.postgres import test_pg_lifecycle
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, local, make_backup
 from tests.postgres.backup.conftest import short_folder, source, tools
 from tests.postgres.backup.physbed import physical_backup, physical_restore, started
 from tests.postgres.drill.drillbed import spec_of
+from tests.postgres.pgbox import make_box
 
 __all__ = ["short_folder", "source", "tools"]
 pytestmark = pytest.mark.timeout(600)  # The first test may build the image.
@@ -177,3 +179,12 @@ def test_a_copy_starts_with_more_replication_origins_than_the_default(postgres_1
         assert server.sql("SELECT count(*) FROM pg_replication_origin_status") == [(12,)]
     finally:
         server.stop()
+
+
+async def test_a_slow_archiver_does_not_delay_a_switchover(image: rootfs.Rootfs, tmp_path: Path, monkeypatch) -> None:
+    """Unlike on 17, the checkpointer and the I/O workers keep running until the archiver has exited."""
+    box = make_box(image.path, tmp_path / "template", "18")
+    try:
+        await test_pg_lifecycle.test_a_stop_is_final_before_the_archiver_ends(box, monkeypatch, tmp_path)
+    finally:
+        await box.close()

@@ -176,7 +176,24 @@ class Lifecycle:
                         os.kill(pid, signal.SIGTERM)
             if self._terminate_rejecting_children(process) and final:
                 return True
+            if final and self._handle.version.number >= 18 and await self._waits_only_for_archiver(process):
+                return True
         return True
+
+    async def _waits_only_for_archiver(self, postmaster: processes.Process) -> bool:
+        """Return whether a stopping server of PostgreSQL 18 has written and sent all of its WAL.
+
+        Its checkpointer and I/O workers outlive the archiver, so only the control file shows that the shutdown
+        checkpoint is complete.
+        """
+        unnamed = processes.title(postmaster.pid)
+        titles = {processes.title(p.pid) for p in processes.children(postmaster.pid)} - {unnamed, ""}
+        if not all(processes.is_archiver(title) or processes.outlives_archiver(title) for title in titles):
+            return False
+        with suppress(MatriarchError):  # the checkpointer may be rewriting the file
+            control = await self._datadir.control_data()
+            return control is not None and control.clean
+        return False
 
     async def wait_until_exited(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for a stopping server to exit, and return whether it did."""

@@ -136,6 +136,12 @@ def is_archiver(text: str) -> bool:
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["archiver"]
 
 
+def outlives_archiver(text: str) -> bool:
+    """Match `postgres: orders-1: io worker 0` and an idle `postgres: orders-1: checkpointer` (PostgreSQL 18)."""
+    words = text.split(" ")
+    return words[0] == "postgres:" and (words[2:] == ["checkpointer"] or words[2:4] == ["io", "worker"])
+
+
 def is_logger(text: str) -> bool:
     """Match a title such as `postgres: orders-2: logger`. This process is not listed in `pg_stat_activity`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["logger"]

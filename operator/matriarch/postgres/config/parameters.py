@@ -105,7 +105,7 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
         )
     problem = (
         parameter.problem(value)
-        or (None if own_image else _missing_library(lower, value, version))
+        or (None if own_image else _image_problem(parameter, value, version))
         or special_problem(parameter, value, own_image=own_image)
         or _plain(lower, value)
         or _limit(parameter, value)
@@ -115,7 +115,11 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
     return None
 
 
-def _missing_library(name: str, value: str, version: str) -> str | None:
+def _image_problem(parameter: Parameter, value: str, version: str) -> str | None:
+    """Return why Matriarch's image of this version cannot start with a value that another build could."""
+    name = parameter.name
+    if name == "huge_page_size" and version == "18" and parameter.number(value) != 0:
+        return "the image of PostgreSQL 18 supports only the system's default size: remove it"
     missing = major_version(version).missing_extensions if name.endswith("_preload_libraries") else frozenset()
     if absent := [library for library in libraries(value) if library in missing]:
         return f"the image of PostgreSQL {version} has no {absent[0]}: remove it, or set spec.image to one that has it"
