@@ -2,6 +2,7 @@
 
 import time
 import uuid
+from datetime import UTC, datetime
 
 import pytest
 
@@ -92,6 +93,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
 
         retry(cluster, "2")
         until_upgrade(cluster, retry="2", step="Upgrade")
+        stopped = datetime.now(UTC)
         copies = first_write_on_18(cluster)
         done = until_upgrade(cluster, retry="2", phase="Complete")
         load.flowing(more=20)
@@ -124,6 +126,8 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
     before = Cluster(kubectl, cluster.namespace, "before")
     assert before.database().value("SHOW server_version_num").startswith("17")
     assert codepal_digest(before) == digest
+    writes_on_17 = cluster.database().value("SELECT count(*) FROM outage_writes WHERE written < $1", stopped)
+    assert before.database().value("SELECT count(*) FROM outage_writes") == writes_on_17
 
 
 def first_write_on_18(cluster):
