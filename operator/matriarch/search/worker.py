@@ -20,7 +20,7 @@ import asyncpg
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.sessions import Connection, open_session
 from matriarch.postgres.sql import literal
-from matriarch.search.config import COPYING, DELETED, STREAMING, Config, Report
+from matriarch.search.config import COPYING, DELETED, STARTING, STREAMING, Config, Report
 from matriarch.search.index import Index, State
 from matriarch.search.pgoutput import Key, UnusableSlot
 from matriarch.search.publication import read_slot
@@ -52,9 +52,14 @@ class Worker:
         while True:
             started = time.monotonic()
             try:
-                await (self._delete() if delete else self._run_session())
+                if delete:
+                    await self._delete()
+                else:
+                    await self._run_session()
+                    self._fail(STARTING, "The table, the slot or the index has changed. Starting again.")
             except UnusableSlot:
                 self._needs_copy = True
+                self._fail(STARTING, "A change in the slot has no usable key. Starting a new copy.")
             except (Refused, Unavailable) as error:
                 self._fail(error.reason, str(error), stalled=isinstance(error, Refused))
             except (OSError, EOFError, asyncpg.InternalClientError) as error:
@@ -105,7 +110,7 @@ class Worker:
     async def _start(self, connection: Connection, stream: Stream, index: Index, table: Table) -> None:
         """Continue the slot if it still matches the index, and otherwise begin a copy with a new slot."""
         if not table.is_published:
-            raise Unavailable("Waiting for the operator to publish the table.", reason="Starting")
+            raise Unavailable("Waiting for the operator to publish the table.", reason=STARTING)
         slot = await read_slot(connection, self._config.source)
         is_usable = slot is not None and slot.is_local and not slot.is_lost and not self._needs_copy
         if is_usable and index.state.fingerprint == table.fingerprint:

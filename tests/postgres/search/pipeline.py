@@ -137,7 +137,7 @@ class Pipeline:
     async def converges(self, key: str = "id::text", document: str = "to_json(items)", where: str = "true") -> None:
         """Wait until the index has exactly one document for each row, with the row's content."""
         query = f"SELECT {key}, {document} FROM items WHERE {where}"
-        rows = {row[0]: json.loads(row[1]) for row in await self.server.sql(query, TimeZone="UTC")}
+        rows = {row[0]: json.loads(row[1]) for row in await self.server.sql(query, TimeZone="UTC", DateStyle="ISO")}
         for _ in range(240):
             documents = await asyncio.to_thread(self.engine.documents, self.index)
             if documents == rows:

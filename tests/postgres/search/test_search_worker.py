@@ -86,6 +86,24 @@ async def test_keys_toast_partitions_and_large_rows(pipeline):
         await pipeline.converges(key)
 
 
+async def test_a_key_has_the_same_text_in_the_slot_and_in_queries(pipeline):
+    await pipeline.execute("""
+        ALTER DATABASE app SET TimeZone = 'Asia/Tokyo'; ALTER DATABASE app SET DateStyle = 'German';
+        CREATE SCHEMA hidden; CREATE DOMAIN hidden.code AS char(4) NOT NULL;
+        CREATE TABLE items (t timestamptz, d bool, key hidden.code, b bytea, u uuid DEFAULT gen_random_uuid(),
+                            f float8, n numeric, twice numeric GENERATED ALWAYS AS (2 * n) STORED, label int,
+                            PRIMARY KEY (t, d, key, b, u, f, n))
+    """)
+    insert = """INSERT INTO items (t, d, key, b, f, n)
+                SELECT now(), true, 'a', 'x', random(), 1.0 FROM generate_series(1, 1100)"""
+    await pipeline.execute(insert)
+    await pipeline.start()
+    await pipeline.execute(f"UPDATE items SET n = 1.00 WHERE f < 0.5; DELETE FROM items WHERE f > 0.9; {insert}")
+    await pipeline.execute("UPDATE items SET label = 1")
+    await pipeline.converges(r"""format('["%s","t","a   ","\\x78","%s","%s","%s"]', t, u, f, n)""")
+    assert pipeline.copies() == 1
+
+
 async def test_a_large_transaction_needs_little_memory_and_an_idle_table_retains_no_wal(pipeline):
     await pipeline.execute(ITEMS.format(rows=0) + "; CREATE TABLE other (note text)")
     await pipeline.start(columns=("n",))
