@@ -10,7 +10,7 @@ from matriarch.insights.security.facts import HbaRule, PlainSessions, Role, Serv
 from matriarch.postgres.sql import quote
 from matriarch.postgres.version import Version, from_number
 
-KNOWN_MINORS = {15: 20, 16: 14, 17: 12, 18: 6}
+KNOWN_MINORS = {15: 20, 16: 14, 17: 12, 18: 7}
 """The newest minor release of each supported major that this release of Matriarch knows of."""
 
 _ANY_NETMASK = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - netmasks, by IP version
