@@ -68,12 +68,12 @@ async def test_a_healthy_cluster_needs_the_api_server_only_to_report_progress(
     with monkeypatch.context() as patch:
         patch.setattr(world.kube, "_call", None)
         polls = len(agents.polls)
-        assert await check(world) == 10
+        assert 0 < await check(world) <= 10
         assert len(agents.polls) == polls + 1
     for seconds in (31, 62):
         before = await world.status()
         advance(monkeypatch, seconds)
-        assert await check(world) == 10
+        assert 0 < await check(world) <= 10
         after = await world.status()
         assert after["instanceStatuses"][0]["lsn"] != before["instanceStatuses"][0]["lsn"]
         assert after["conditions"] == before["conditions"]
@@ -94,7 +94,7 @@ async def test_any_other_report_of_an_agent_queues_a_full_reconcile(
         agents.overrides = {instance: change}
         assert await check(world) == "orders", change
     agents.overrides = {}
-    assert await check(world) == 10
+    assert 0 < await check(world) <= 10
 
 
 @pytest.mark.usefixtures("agents")
@@ -114,7 +114,7 @@ async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
     )
     advance(monkeypatch, 15)
     await world.reconcile()
-    assert await check(world) == 10
+    assert 0 < await check(world) <= 10
     assert await world.condition("Stalled") is None
     advance(monkeypatch, 3600)
     assert await check(world) == "orders"

@@ -67,7 +67,11 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
     addresses = agent_addresses(view) if credentials is not None else {}
     env.settled[key] = SettledCluster(remembered, credentials, addresses, _gathered(view.answers))
     env.queue.add_after(key._replace(kind=KIND), requeue)
-    # Each cluster has its own phase, which spreads the full reconciles evenly although a new leader starts all at once.
+    return _until_turn(key, interval)
+
+
+def _until_turn(key: Key, interval: float) -> float:
+    """Return the seconds until the key's fixed point in each interval, which spreads out work that began in a burst."""
     return interval - (time.monotonic() + zlib.crc32(str(key).encode()) / 1000) % interval
 
 
@@ -108,7 +112,7 @@ async def check_health(check: Key, env: Env) -> float | None:
         settled.view.resource = _with_status(written, wanted)
     if view.blueprint.cluster.spec.backup is not None:
         env.queue.add_after(key._replace(kind=OF_CLUSTER), CHECK_INTERVAL)
-    return plan.requeue
+    return _until_turn(check, plan.requeue) if plan.requeue == view.facts.desired.health_interval else plan.requeue
 
 
 def _plan(view: ClusterView) -> Plan:
