@@ -88,6 +88,7 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
         await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))
+    await feed._resource({"type": "MODIFIED"}, _writers())
     queue = WorkQueue()
     for name, well in (("shop", False), ("other", True)):
         key = Key("Restore", "prod", name)
@@ -147,6 +148,8 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
         about = {"namespace": "prod", "cluster": "orders"}
         if rule.alert == "MatriarchClusterUnavailable":
             about["cluster"] = "lost"
+        if "matriarch_writer_" in rule.spec["expr"]:
+            about["cluster"] = "writers"
         if ", schedule)" in rule.spec["expr"]:
             about["schedule"] = "nightly"
         if ", migration)" in rule.spec["expr"]:
@@ -197,6 +200,16 @@ def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
             "instanceStatuses": [{"name": f"{name}-2", "lagSeconds": 900 if name == "orders" else 0}],
         },
     }
+
+
+def _writers() -> Object:
+    """Return a multi-primary cluster with a broken link."""
+    resource = _shown("writers", {})
+    resource["status"] |= {
+        "topology": {"members": [{"ready": True, "state": "Active"}] * 2, "links": [{"up": False}, {"up": True}]},
+        "comparison": {"result": {"comparedAt": rfc3339(NOW), "divergentRows": 0, "orphanedRows": 0}},
+    }
+    return resource
 
 
 def _of_cluster(name: str, *, well: bool) -> dict[str, float]:
