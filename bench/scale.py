@@ -53,6 +53,7 @@ RESULTS = PROJECT / "bench" / "results" / "scale.jsonl"
 PER_NAMESPACE = 10
 HEALTHY = "healthy"
 CHANGE_INTERVAL = 1.0  # seconds between two changes, whether or not the earlier one has been answered
+BACKLOG_TIMEOUT = 90.0  # seconds; an overloaded machine is then measured as it is
 TIMEOUT = 900.0  # seconds, for one wait
 _ACTIVE_SINCE = "active_since_timestamp_seconds"
 
@@ -147,8 +148,10 @@ async def _until_started(bench: Bench, controller: Controller) -> float:
             say(f"{waiting} clusters are not polled yet; the controller has {controller.memory_mib('VmRSS')} MiB")
         await asyncio.sleep(0.5)
     seconds = time.monotonic() - began
-    while time.monotonic() - began < 2 * seconds and (await controller.metrics())["queue_length"] > 10:  # noqa: ASYNC110
-        await asyncio.sleep(5)
+    deadline = time.monotonic() + min(seconds, BACKLOG_TIMEOUT)
+    while time.monotonic() < deadline and (backlog := (await controller.metrics())["queue_length"]) > 10:
+        say(f"{backlog:.0f} keys are still queued; the controller has {controller.memory_mib('VmRSS')} MiB")
+        await asyncio.sleep(10)
     await asyncio.sleep(min(10, bench.seconds))
     return round(seconds, 1)
 
