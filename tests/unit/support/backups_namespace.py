@@ -63,6 +63,7 @@ class Namespace:
             now=lambda: NOW,
             enqueue=lambda *_: None,
             upgrades=Upgrades(),
+            settled={},
         )
 
     def end_job(self, result: Result) -> None:

@@ -111,7 +111,7 @@ def test_only_a_mark_counts_as_one(text: str) -> None:
 
 
 def test_the_source_s_settings_are_overruled() -> None:
-    words = _settings(Path("/run/x"), {"max_prepared_transactions": 500, "max_connections": 900})
+    words = _settings(Path("/run/x"), {"max_prepared_transactions": 500, "max_connections": 900}, 17)
     values = dict(word.split("=", 1) for word in words[1::2])
     assert set(words[::2]) == {"-c"}
     assert values["archive_mode"] == "off"

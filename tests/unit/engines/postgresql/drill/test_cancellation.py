@@ -21,7 +21,7 @@ def left(folder: Path) -> list[str]:
 async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, original = asyncio.Event(), module._remove_server
+    begun, original = asyncio.Event(), module.remove_server
     loop = asyncio.get_running_loop()
 
     def throw_away(place: Any) -> None:
@@ -31,7 +31,7 @@ async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
 
     async def done(*_: object) -> None: ...
 
-    monkeypatch.setattr(module, "_remove_server", throw_away)
+    monkeypatch.setattr(module, "remove_server", throw_away)
     monkeypatch.setattr(module, "_drill", done)
     task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0))
     nothing = cast("Any", None)
