@@ -65,10 +65,10 @@ TOPOLOGY: tuple[Bad, ...] = (
     ),
     cluster(
         "another version with members",
-        {"replication": WRITERS, "version": "18"},
+        {"replication": SHARDED, "version": "18"},
         "spec.version",
         "version cannot change in a multi-primary or sharded cluster: create a new cluster and move the data",
-        old={"replication": WRITERS},
+        old={"replication": SHARDED},
         twin=False,
     ),
     cluster(
