@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import filecmp
+import os
 import shutil
 from pathlib import Path
 
@@ -18,6 +21,23 @@ from tests.e2e.inside import Inside
 pytestmark = pytest.mark.timeout(900)
 
 
+def mirror(source: Path, target: Path) -> None:
+    """Makes `target` a copy of `source`, and skips the files whose size and modification time are unchanged."""
+
+    def copy_if_changed(file: str, copy: str) -> None:
+        if not (Path(copy).exists() and filecmp.cmp(file, copy)):
+            before = os.stat(file)
+            shutil.copy(file, copy)
+            os.utime(copy, ns=(before.st_atime_ns, before.st_mtime_ns))  # a write during the copy counts as a change
+
+    # The agent keeps running, and a new session rewrites its catalog cache.
+    transient = shutil.ignore_patterns("matriarch.closed*", "pg_internal.init*")
+    shutil.copytree(source, target, ignore=transient, copy_function=copy_if_changed, dirs_exist_ok=True)
+    for copy in target.rglob("*"):
+        if copy.is_file() and not (source / copy.relative_to(target)).exists():
+            copy.unlink()
+
+
 def test_a_primary_on_an_old_snapshot_does_not_lead(
     ground: Ground, nodes: Nodes, orders: Cluster, tmp_path: Path
 ) -> None:
@@ -28,13 +48,14 @@ def test_a_primary_on_an_old_snapshot_does_not_lead(
     database = orders.database()
     database.execute("CREATE TABLE late (i int)")
 
-    # As a storage system does it: all of the volume in one moment.
+    # A snapshot holds the volume at one moment. A freeze of more than two seconds causes a failover, so most of the
+    # copying happens before it.
     freeze = FAULTS["postmaster-freeze"].prepare(Victim(orders, old, nodes))
+    with contextlib.suppress(shutil.Error):  # a file may vanish while PostgreSQL runs
+        mirror(mount / "pgdata", tmp_path / "pgdata")
     freeze.strike()
     try:
-        # The agent goes on, and a session that had just begun makes its cache of the catalogue anew.
-        passing = shutil.ignore_patterns("matriarch.closed*", "pg_internal.init*")
-        shutil.copytree(mount / "pgdata", tmp_path / "pgdata", symlinks=True, ignore=passing)
+        mirror(mount / "pgdata", tmp_path / "pgdata")
     finally:
         freeze.heal()
     database.execute("INSERT INTO late SELECT generate_series(1, 1000)")
