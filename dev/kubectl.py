@@ -110,6 +110,22 @@ class Kubectl:
         """Deletes and waits until it is gone; no error when it was not there."""
         self.run("delete", kind, name, *_scope(namespace), "--ignore-not-found", *flags, timeout=timeout)
 
+    def delete_definitions(self, *selection: object, timeout: float = 120.0) -> None:
+        """Deletes the CRDs that `selection` names in kubectl's syntax, and waits until they are gone.
+
+        After a write conflict, the API server's finalizer can leave a CRD terminating for five minutes. Any change to
+        the CRD queues it again, so those that remain are annotated.
+        """
+        self.run("delete", *selection, "--ignore-not-found", "--wait=false")
+
+        def gone() -> bool:
+            remaining = self.run("get", *selection, "--ignore-not-found", "-o", "name").split()
+            if remaining:
+                self.run("annotate", *remaining, "--overwrite", f"test.matriarch.dev/retry={time.time()}")
+            return not remaining
+
+        wait("the deletion of the CRDs", gone, timeout=timeout, poll=1)
+
     def secret(self, name: str, namespace: str) -> Mapping[str, str]:
         """A Secret's values as text."""
         data = self.need("secret", name, namespace).get("data", {})

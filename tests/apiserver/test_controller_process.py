@@ -166,7 +166,7 @@ async def test_definitions_that_come_back_are_watched_again(
         return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
     def remove() -> None:
-        kubectl.run("delete", "crd", "databaseclusters.matriarch.dev", "restores.matriarch.dev")
+        kubectl.delete_definitions("crd", "databaseclusters.matriarch.dev", "restores.matriarch.dev")
 
     try:
         if when == "before it starts":

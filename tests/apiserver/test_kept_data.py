@@ -200,7 +200,7 @@ class TestData:
         """Uninstalling the definitions must not stop databases, and a definition that is being replaced neither."""
         await cluster_world.create()
         await cluster_world.reconcile()
-        kubectl.run("delete", "crd", "databaseclusters.matriarch.dev")
+        kubectl.delete_definitions("crd", "databaseclusters.matriarch.dev")
         try:
             with pytest.raises(Unavailable, match="CRD"):
                 await cluster_world.reconcile()

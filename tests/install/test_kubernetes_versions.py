@@ -41,7 +41,7 @@ def new_namespace(http: Http) -> str:
 def test_the_chart_installs(kubectl: Kubectl) -> None:
     programs.ensure("helm")
     helm, release = Helm(kubectl.kubeconfig), ("matriarch", "--namespace", "by-helm")
-    kubectl.run("delete", "--ignore-not-found", "-f", CRDS)
+    kubectl.delete_definitions("-f", CRDS)
     helm.run("install", *release, CHART, "--create-namespace")
     try:
         wait_established(kubectl)
@@ -51,7 +51,7 @@ def test_the_chart_installs(kubectl: Kubectl) -> None:
 
 
 def test_the_kustomize_base_installs(kubectl: Kubectl) -> None:
-    kubectl.run("delete", "--ignore-not-found", "-f", CRDS)
+    kubectl.delete_definitions("-f", CRDS)
     kubectl.run("apply", "--server-side", "-k", PROJECT / "manifests/base")
     wait_established(kubectl)
     assert kubectl.get("deployment", "matriarch", "matriarch-system") is not None
@@ -62,7 +62,7 @@ class TestDefinitions:
     @staticmethod
     def http(each_version: ApiServer, kubectl: Kubectl) -> Iterator[Http]:
         """A server whose definitions were created from `crds/`."""
-        kubectl.run("delete", "--ignore-not-found", "-f", CRDS)
+        kubectl.delete_definitions("-f", CRDS)
         kubectl.run("create", "--validate=strict", "-f", CRDS)
         wait_established(kubectl)
         with contextlib.closing(Http(each_version)) as connection:
