@@ -26,7 +26,7 @@ def mirror(source: Path, target: Path) -> None:
 
     def copy_if_changed(file: str, copy: str) -> None:
         if not (Path(copy).exists() and filecmp.cmp(file, copy)):
-            before = os.stat(file)
+            before = Path(file).stat()
             shutil.copy(file, copy)
             os.utime(copy, ns=(before.st_atime_ns, before.st_mtime_ns))  # a write during the copy counts as a change
 
