@@ -185,7 +185,7 @@ async def _adjust_requests(state: _Round, history: History, env: Env, *, apply: 
         _numbers(resources.requests if resources else None), recommended.value
     ):
         return
-    windows = await read_windows(env, cluster.metadata.namespace, cluster.name)
+    windows = await read_windows(env.kube, cluster.metadata.namespace, cluster.name)
     if not windows:
         state.obstacles.append(Obstacle("NoWindow", "New requests restart the Pods: add a MaintenanceSchedule."))
     elif any(is_open(window, state.now) for window in windows):

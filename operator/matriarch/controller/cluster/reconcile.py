@@ -71,7 +71,7 @@ async def reconcile_cluster(key: Key, env: Env) -> float | None:
     health.wake(env, resource)
     view.sync = await advance_sync(view, env)
     if upgrade.unfinished(view.facts):
-        held_until = await restarts_held_until(env, key.namespace, key.name, view.now)
+        held_until = await restarts_held_until(env.kube, key.namespace, key.name, view.now)
         view.facts = replace(view.facts, restarts_held_until=held_until)
     plan = decide(view.facts, view.now)
     plan = replace(plan, verdict=rollout.note_hold(view.facts, plan.verdict))

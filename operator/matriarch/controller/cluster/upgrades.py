@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from matriarch.controller.cluster.facts import is_ready, parse_timestamp
+from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube, Object
@@ -42,7 +43,7 @@ class ImageCanary:
                 self._proven.add(asked or next(c["image"] for c in pod["spec"]["containers"] if c["name"] == CONTAINER))
 
     async def pass_on(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
-        """Make a Ready cluster with replicas the canary for this image, if one uses it.
+        """Make a Ready cluster with replicas the canary for this image, if one uses it and may restart now.
 
         This is called before a single-instance cluster would try the image. Raises the errors of `Kube.list`.
         """
@@ -59,7 +60,9 @@ class ImageCanary:
 
         for found in await kube.list("DatabaseCluster", settings.watch_namespace or None, keep=able):
             first = Key("DatabaseCluster", found["metadata"]["namespace"], found["metadata"]["name"])
-            self._first.setdefault(image, (first, now))
+            if await restarts_held_until(kube, first.namespace, first.name, now) is None:
+                self._first.setdefault(image, (first, now))
+                return
 
     def tried_by(self, key: Key, image: str, now: datetime) -> str:
         """Return the other cluster that is trying the image, as `namespace/name`, or "" if `key` may use the image."""

@@ -7,8 +7,8 @@ from datetime import datetime
 
 from matriarch.api.maintenance import MaintenanceScheduleSpec, MaintenanceWindow
 from matriarch.common.errors import Refused
-from matriarch.controller.env import Env
 from matriarch.decide.maintenance.window import Window, closed_until, parse_window
+from matriarch.kube.client import Kube
 from matriarch.kube.errors import Forbidden, NotFound
 
 
@@ -18,10 +18,10 @@ def window_of(spec: MaintenanceScheduleSpec) -> Window:
     return parse_window(window.start, window.hours, window.time_zone, window.days)
 
 
-async def read_windows(env: Env, namespace: str, cluster: str, *, holding_restarts: bool = False) -> list[Window]:
+async def read_windows(kube: Kube, namespace: str, cluster: str, *, holding_restarts: bool = False) -> list[Window]:
     """Return the valid windows of the cluster's schedules, or only of those with `holdRestarts`."""
     try:
-        schedules = await env.kube.list("MaintenanceSchedule", namespace)
+        schedules = await kube.list("MaintenanceSchedule", namespace)
     except (NotFound, Forbidden):  # The operator was upgraded without its CRDs or permissions.
         return []
     windows = []
@@ -32,5 +32,5 @@ async def read_windows(env: Env, namespace: str, cluster: str, *, holding_restar
     return windows
 
 
-async def restarts_held_until(env: Env, namespace: str, cluster: str, now: datetime) -> datetime | None:
-    return closed_until(await read_windows(env, namespace, cluster, holding_restarts=True), now)
+async def restarts_held_until(kube: Kube, namespace: str, cluster: str, now: datetime) -> datetime | None:
+    return closed_until(await read_windows(kube, namespace, cluster, holding_restarts=True), now)

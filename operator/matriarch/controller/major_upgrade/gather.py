@@ -73,7 +73,9 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
         facts = replace(facts, backup=await _read_backup(env, b.namespace, child_name(b.name, upgrade, step)))
     elif step in (Step.WAIT, Step.STOP):
         busy = cluster.closed_for or await find_job_using_database(b, env)
-        facts = replace(facts, busy=busy, window_opens=await restarts_held_until(env, b.namespace, b.name, view.now))
+        facts = replace(
+            facts, busy=busy, window_opens=await restarts_held_until(env.kube, b.namespace, b.name, view.now)
+        )
     return facts, job
 
 

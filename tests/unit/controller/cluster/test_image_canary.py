@@ -59,16 +59,17 @@ def test_one_that_comes_to_no_end_does_not_hold_them_up_for_ever() -> None:
 
 
 class Kube:
-    def __init__(self, *clusters: Object) -> None:
-        self.clusters = clusters
+    def __init__(self, *objects: Object) -> None:
+        self.objects = objects
 
-    async def list(self, *_: object, keep: Callable[[Object], Object | None]) -> list[Object]:
-        return [kept for cluster in self.clusters if (kept := keep(cluster)) is not None]
+    async def list(self, kind: str, *_: object, keep: Callable[[Object], Object | None] = dict) -> list[Object]:
+        return [kept for found in self.objects if found["kind"] == kind and (kept := keep(found)) is not None]
 
 
 def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:
     metadata = {"name": name, "namespace": "prod"}
-    return {"metadata": metadata, "spec": {"version": 17, "instances": 3, **spec}, "status": {"phase": phase}}
+    spec = {"version": 17, "instances": 3, **spec}
+    return {"kind": "DatabaseCluster", "metadata": metadata, "spec": spec, "status": {"phase": phase}}
 
 
 async def begins(
@@ -98,3 +99,13 @@ async def test_a_single_instance_lets_a_cluster_with_a_replica_begin() -> None:
     assert await begins(trials, TWO, 1, NOW + LONGEST, *others)
     assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "there is none that could"
     assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "one that is down has nothing to lose"
+
+
+async def test_a_cluster_whose_restarts_wait_for_a_window_is_not_chosen() -> None:
+    spec = {"cluster": "bank", "holdRestarts": True, "window": {"start": "03:00", "hours": 2}}
+    held = (cluster("bank"), {"kind": "MaintenanceSchedule", "spec": spec})
+    trials = ImageCanary()
+    assert not await begins(trials, TWO, 1, NOW, *held, cluster("shop"))
+    assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *held)
+    assert not await begins(ImageCanary(), TWO, 1, NOW + timedelta(hours=4), *held), "the window is open"
