@@ -19,6 +19,7 @@ BUCKET = "rpo"
 PROMISED = 60.0  # seconds: docs/backup.md
 LOOKS_BEHIND = 15.0  # seconds that the status may lag behind the store: the archiver reports, the operator asks
 ROUNDS = 3
+WRITE_PAUSE = 0.5  # seconds between inserts of 0.6 MB; without a pause they fill the 1 GiB volume in 90 s
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
@@ -57,7 +58,7 @@ def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubec
         stop = threading.Event()
 
         def writes() -> None:
-            while not stop.is_set():
+            while not stop.wait(WRITE_PAUSE):
                 database.execute(
                     "INSERT INTO t (filler) SELECT repeat(md5(g::text), 8) FROM generate_series(1, 2000) g"
                 )
