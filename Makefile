@@ -17,6 +17,7 @@ help: ## show this
 	@echo
 	@echo "NAME=dev names the cluster. CLUSTER=existing uses the one of KUBECONFIG, CLUSTER=kind or CLUSTER=kubebox"
 	@echo "chooses; without it: kind where an engine and kind are, otherwise kubebox (Linux, root). See dev/README.md."
+	@echo "POSTGRES_18=1 makes install include the image of PostgreSQL 18."
 
 venv:
 	@dev/setup.sh venv
@@ -45,7 +46,7 @@ cluster: setup ## a local Kubernetes of three nodes (or the one that is up)
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"
 
 install: setup ## the operator of these sources, by its chart, on that cluster: images built, brought there, helm install
-	@$(PYTHON_ENV) -m dev.install --name $(NAME)
+	@$(PYTHON_ENV) -m dev.install --name $(NAME) $(if $(POSTGRES_18),--postgres-18)
 
 cluster-down: venv ## take it away with all that belongs to it
 	@$(PYTHON_ENV) -m dev.cluster down --name $(NAME)

@@ -88,7 +88,7 @@ CLUSTERS: tuple[Bad, ...] = (
         "no version",
         {"version": None},
         "spec.version",
-        'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17"',
+        'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17" or "18"',
     ),
     cluster(
         "no instances",
@@ -100,13 +100,13 @@ CLUSTERS: tuple[Bad, ...] = (
         "unknown version",
         {"version": "16"},
         "spec.version",
-        'version 16 is not supported: this release runs 17 and 18. Set version: "17"',
+        'version 16 is not supported: this release runs 17 and 18. Set version: "17" or "18"',
     ),
     cluster(
         "version as a number",
         {"version": 12},
         "spec.version",
-        'version 12 is not supported: this release runs 17 and 18. Set version: "17"',
+        'version 12 is not supported: this release runs 17 and 18. Set version: "17" or "18"',
     ),
     cluster(
         "storage without a unit",

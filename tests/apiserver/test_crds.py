@@ -171,6 +171,9 @@ def test_the_version_can_be_lowered_until_the_data_has_it(http: Http, namespace:
     assert [change_to(version) for version in ("17", 17, 18)] == [200, 200, 200]
     assert _status(http, namespace, status | {"effective": {"version": "18"}}, "matriarch-controller") == (200, "")
     assert [change_to(version) for version in ("17", 17, "18")] == [422, 422, 200]
+    [(field, message)] = http.merge(manifest("DatabaseCluster", {"version": "18.1"}), namespace).causes
+    assert field == "spec.version"
+    assert message.endswith('18.1 is not supported: this release runs 17 and 18. Set version: "17" or "18"')
 
 
 @pytest.mark.core

@@ -247,7 +247,7 @@ spec:
                     ''master-master'', ''sharded'', ''cluster'']) || !has(self.version) || !has(oldSelf.version) || int(self.version)
                     == int(oldSelf.version)'
                 - fieldPath: .version
-                  message: 'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17"'
+                  message: 'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17" or "18"'
                   rule: (has(self.engine) && self.engine == 'sqlite') || has(self.version)
                 - fieldPath: .instances
                   message: 'Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover'
@@ -256,9 +256,9 @@ spec:
                   message: 'engine cannot change: create a new cluster and migrate the data'
                   rule: '(has(self.engine) ? self.engine : ''postgresql'') == (has(oldSelf.engine) ? oldSelf.engine : ''postgresql'')'
                 - fieldPath: .version
-                  message: 'version is not supported: this release runs 17 and 18. Set version: "17"'
+                  message: 'version is not supported: this release runs 17 and 18. Set version: "17" or "18"'
                   messageExpression: '''version '' + string(self.version) + '' is not supported: this release runs 17 and
-                    18. Set version: "17"'''
+                    18. Set version: "17" or "18"'''
                   rule: '!has(self.version) || string(self.version) in [''17'', ''18'']'
                 - fieldPath: .replication.sync.number
                   message: 'sync.number must be below instances, because only replicas can acknowledge a commit: lower sync.number
@@ -3800,8 +3800,8 @@ spec:
               message: 'version cannot be lower than the version of the data: put it back, or restore a backup into a new
                 cluster'
               rule: '!has(self.spec.version) || !has(oldSelf.spec.version) || !has(self.status) || !has(self.status.systemIdentifier)
-                || !has(self.status.effective) || !has(self.status.effective.version) || int(self.spec.version) >= int(oldSelf.spec.version)
-                || int(self.spec.version) >= int(self.status.effective.version)'
+                || !has(self.status.effective) || !has(self.status.effective.version) || !string(self.spec.version).matches(''^[0-9]{1,3}$'')
+                || int(self.spec.version) >= int(oldSelf.spec.version) || int(self.spec.version) >= int(self.status.effective.version)'
       subresources:
         status: {}
         scale:

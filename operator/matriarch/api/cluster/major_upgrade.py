@@ -45,6 +45,7 @@ class MajorUpgradeStatus(Model):
 VERSION_IS_NOT_LOWERED = Rule(
     cel="!has(self.spec.version) || !has(oldSelf.spec.version) || !has(self.status) ||"
     " !has(self.status.systemIdentifier) || !has(self.status.effective) || !has(self.status.effective.version) ||"
+    " !string(self.spec.version).matches('^[0-9]{1,3}$') ||"  # another rule refuses "18.1"
     " int(self.spec.version) >= int(oldSelf.spec.version) ||"
     " int(self.spec.version) >= int(self.status.effective.version)",
     message="version cannot be lower than the version of the data: put it back, or restore a backup into a new cluster",

@@ -69,7 +69,8 @@ class ClusterFields(Protocol):
     def spec(self) -> SpecFields: ...
 
 
-_KNOWN_VERSIONS = f'this release runs {" and ".join(VERSIONS)}. Set version: "{VERSIONS[0]}"'
+_QUOTED_VERSIONS = " or ".join(f'"{version}"' for version in VERSIONS)
+_KNOWN_VERSIONS = f"this release runs {' and '.join(VERSIONS)}. Set version: {_QUOTED_VERSIONS}"
 
 
 def _version(spec: SpecFields) -> str | None:
