@@ -17,7 +17,7 @@ help: ## show this
 	@echo
 	@echo "NAME=dev names the cluster. CLUSTER=existing uses the one of KUBECONFIG, CLUSTER=kind or CLUSTER=kubebox"
 	@echo "chooses; without it: kind where an engine and kind are, otherwise kubebox (Linux, root). See dev/README.md."
-	@echo "POSTGRES_18=1 makes install include the image of PostgreSQL 18."
+	@echo "make install POSTGRES_18=1 also builds and loads the PostgreSQL 18 image."
 
 venv:
 	@dev/setup.sh venv
