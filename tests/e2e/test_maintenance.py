@@ -132,7 +132,11 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
     backups = {"cluster": "notes", "cron": "* * * * *"}
     kubectl.apply(resource("BackupSchedule", "notes", backups), namespace=namespace)
 
-    assert maintain(notes, "--task", "performance")["tasks"][0]["outcome"] == "done"
+    def outcome():
+        return maintain(notes, "--task", "performance")["tasks"][0]["outcome"]
+
+    # The Pod is ready before its monitor has started and taken a sample.
+    wait("a review of the first sample", lambda: outcome() == "done", timeout=60, show=outcome)
     assert kubectl.list("maintenanceschedule", namespace) == []
 
     def backed_up():

@@ -17,6 +17,7 @@ import math
 import os
 import sqlite3
 import threading
+import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict, fields
@@ -42,11 +43,11 @@ STATEMENTS_PER_BUCKET = 200
 MAX_TEXTS = 1000
 MAX_TEXT_LENGTH = 8000
 BATCH_BYTES = 256 * 2**10
+LOCK_TIMEOUT = 2.0  # seconds
 
 _PEAK_METRICS = ("connections", "lag_seconds")
 _METRICS = {metric.name: metric.type for metric in fields(MetricPoint) if metric.name not in ("time", "instance")}
 _SCHEMA = """
-PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
 PRAGMA wal_autocheckpoint = 256;
 PRAGMA journal_size_limit = 1048576;
@@ -330,7 +331,7 @@ class HistoryStore:
         """Return the latest index usage of every instance, including instances that no longer exist."""
         rows = self._select("indexes", 0)
         return self._attempt(
-            lambda: [IndexUsage(name, time, _flatten(uses, IndexUse)) for _, name, _, time, uses in rows], []
+            lambda: [IndexUsage(name, updated, _flatten(uses, IndexUse)) for _, name, _, updated, uses in rows], []
         )
 
     def export_rows(self, cursor: str = "") -> Batch:
@@ -456,11 +457,11 @@ class HistoryStore:
         if self._path:
             self._path.parent.mkdir(parents=True, exist_ok=True)
         self._connection = sqlite3.connect(
-            self._path or ":memory:", timeout=2, isolation_level=None, check_same_thread=False
+            self._path or ":memory:", timeout=LOCK_TIMEOUT, isolation_level=None, check_same_thread=False
         )
-        self._connection.executescript(
-            f"PRAGMA page_size = 4096; {_SCHEMA} PRAGMA max_page_count = {self._max_bytes // 4096};"
-        )
+        self._execute("PRAGMA page_size = 4096")
+        _switch_to_wal(self._connection)
+        self._connection.executescript(f"{_SCHEMA} PRAGMA max_page_count = {self._max_bytes // 4096};")
         if not self._execute("SELECT 1 FROM identity").fetchone():
             self._execute(
                 "INSERT INTO identity SELECT lower(hex(randomblob(8))) WHERE NOT EXISTS (SELECT 1 FROM identity)"
@@ -494,6 +495,19 @@ class HistoryStore:
             for suffix in ("-wal", "-shm", ""):
                 with contextlib.suppress(OSError):
                     Path(f"{self._path}{suffix}").unlink()
+
+
+def _switch_to_wal(connection: sqlite3.Connection) -> None:
+    """Retry while another connection creates the same file. SQLite does not apply its busy timeout to this switch."""
+    deadline = time.monotonic() + LOCK_TIMEOUT
+    while True:
+        try:
+            connection.execute("PRAGMA journal_mode = WAL").fetchall()
+            return
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or time.monotonic() >= deadline:
+                raise
+        time.sleep(0.01)
 
 
 def _text_slot(key: Key) -> int:

@@ -2,7 +2,10 @@ from __future__ import annotations
 
 import json
 import resource
+import sqlite3
+import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -122,6 +125,27 @@ def test_a_damaged_file_is_replaced(open_store: Open, tmp_path: Path) -> None:
     assert store.metrics(HOUR, START).points == ()
     store.record_metrics(MetricPoint(START, "a"))
     assert open_store(path).metrics(HOUR, START).points == (MetricPoint(START, "a"),)
+
+
+def test_the_first_sample_waits_for_another_connection_that_creates_the_file(open_store: Open, tmp_path: Path) -> None:
+    store = open_store(tmp_path / "history.db")
+    with closing(sqlite3.connect(tmp_path / "history.db", isolation_level=None, check_same_thread=False)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        release = threading.Timer(0.2, other.rollback)
+        release.start()
+        store.record_metrics(MetricPoint(START, "a"))
+        release.join()
+    assert store.metrics(HOUR, START).points == (MetricPoint(START, "a"),)
+
+
+def test_a_file_that_stays_locked_loses_only_the_new_sample(open_store: Open, tmp_path: Path) -> None:
+    store = open_store(tmp_path / "history.db")
+    with closing(sqlite3.connect(tmp_path / "history.db", isolation_level=None)) as other:
+        other.execute("BEGIN IMMEDIATE")
+        store.record_metrics(MetricPoint(START, "a"))
+        assert store.error
+    store.record_metrics(MetricPoint(START + 10, "a"))
+    assert [point.time for point in store.metrics(HOUR, START + 10).points] == [START + 10]
 
 
 def test_a_failing_disk_loses_only_the_new_sample(open_store: Open, tmp_path: Path) -> None:
