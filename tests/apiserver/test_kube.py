@@ -300,6 +300,21 @@ class TestLeadership:
                     await asyncio.sleep(0.1)
         assert not gave_up.is_set()
 
+    @pytest.mark.parametrize(
+        ("change", "holder"),
+        [
+            pytest.param({"renewTime": "2030-01-01T00:00:00.000000Z"}, "", id="a renewal whose reply was not read"),
+            pytest.param({"holderIdentity": "other"}, "other", id="a takeover"),
+        ],
+    )
+    async def test_a_lease_that_changed_just_before_the_exit_is_released_only_by_its_holder(
+        self, kube: Kube, namespace: str, change: dict[str, str], holder: str
+    ) -> None:
+        async with Leadership(kube, namespace, "lock", "me", duration=300.0).held():
+            await kube.patch("Lease", namespace, "lock", {"spec": change})
+        lease = await kube.get("Lease", namespace, "lock")
+        assert lease["spec"].get("holderIdentity", "") == holder
+
 
 class TestEvents:
     async def test_repeats_are_counted_in_one_event(

@@ -183,14 +183,19 @@ class Leadership:
                 return
 
     async def _release(self) -> None:
-        lease = self._lease
-        if lease is None:
-            return
-        wanted = {**lease, "spec": {**lease["spec"], "holderIdentity": "", "renewTime": _timestamp()}}
         try:
-            await self._kube.replace(wanted, timeout=2.0)
+            try:
+                await self._clear_holder(self._lease)
+            except Conflict:  # The API server may have applied the renewal that the exit cancelled.
+                await self._clear_holder(await self._kube.get("Lease", self._namespace, self._name, timeout=2.0))
         except (ApiError, Unavailable) as e:
             log.warning("cannot release the Lease %s/%s, so it will expire instead: %s", self._namespace, self._name, e)
+
+    async def _clear_holder(self, lease: Object | None) -> None:
+        """Release the Lease if this process holds it. Raises Conflict if it has changed since `lease` was read."""
+        if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
+            wanted = {**lease, "spec": {**lease["spec"], "holderIdentity": "", "renewTime": _timestamp()}}
+            await self._kube.replace(wanted, timeout=2.0)
 
 
 def _timestamp() -> str:
