@@ -12,6 +12,8 @@ from typing import Literal
 
 Severity = Literal["info", "warning", "critical"]
 Topic = Literal["size", "connections", "tables", "indexes", "integrity"]
+CheckArea = Literal["queries", "indexes", "locks", "resources"]
+Basis = Literal["estimated", "unchecked"]
 Value = str | int | float | bool | None
 
 
@@ -34,6 +36,25 @@ class Finding:
     query_id: str | None = None
     query: str | None = None
     plan: str | None = None
+    basis: Basis | None = None
+    """For index advice: `estimated` if the planner compared plans with and without the index, otherwise `unchecked`."""
+
+
+@dataclass(frozen=True, slots=True)
+class SkippedCheck:
+    """A check that could not run, or ran only in part. Its area must not be shown as healthy."""
+
+    area: CheckArea
+    check: str
+    """What was not checked, such as `index advice` or `blocking locks`."""
+    cause: str
+    fix: str | None = None
+    database: str | None = None
+
+    @property
+    def note(self) -> str:
+        place = f" in {self.database}" if self.database else ""
+        return f"Not checked{place}: {self.check} ({self.cause.rstrip('.')}). {self.fix or ''}".strip()
 
 
 def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -68,8 +89,19 @@ class Report:
     findings: tuple[Finding, ...] = ()
     queries: tuple[QueryStats, ...] = ()
     notes: tuple[str, ...] = ()
-    """What could not be checked, and why."""
+    """Remarks on the report. It ends with one sentence for each entry of `skipped`, for clients without that field."""
     has_query_text: bool = True
+    skipped: tuple[SkippedCheck, ...] = ()
+
+    @property
+    def remarks(self) -> tuple[str, ...]:
+        """Return the notes that do not repeat a skipped check."""
+        repeated = {check.note for check in self.skipped}
+        return tuple(note for note in self.notes if note not in repeated)
+
+    def with_skipped(self, more: Iterable[SkippedCheck]) -> Report:
+        skipped = tuple(dict.fromkeys([*self.skipped, *more]))
+        return replace(self, skipped=skipped, notes=(*self.remarks, *(check.note for check in skipped)))
 
     def with_findings(self, more: Iterable[Finding]) -> Report:
         return replace(self, findings=worst_first([*self.findings, *more]))

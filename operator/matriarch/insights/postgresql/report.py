@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.insights import Finding, QueryStats, Report
+from matriarch.common.insights import Finding, QueryStats, Report, SkippedCheck
 from matriarch.insights.history import DAY, HistoryStore
 from matriarch.insights.postgresql import advisor, index_findings
 from matriarch.insights.postgresql.catalog import Catalog, read_catalog, read_standbys
@@ -34,6 +34,8 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
         databases = await list_databases(connection, server)
         standbys = await read_standbys(connection)
     health, health_notes = await health_findings(server)
+    skipped = [note for note in health_notes if isinstance(note, SkippedCheck)]
+    health_notes = [note for note in health_notes if isinstance(note, str)]
     analysis = _Analysis(server, time.monotonic() + PLANNING_SECONDS, [*workload.notes, *health_notes])
 
     usage = await asyncio.to_thread(store.index_usage)
@@ -62,7 +64,7 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
     findings = _worst_first([*health, *_limit_findings(_worst_first(findings), analysis.notes)])
     return Report(
         now, "postgresql", workload.window_seconds, tuple(findings), _queries(workload), tuple(analysis.notes)
-    )
+    ).with_skipped(skipped)
 
 
 @dataclass(slots=True)
