@@ -5,8 +5,10 @@ Jobs receive it in their task, so the field names are JSON keys.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
+
+from matriarch.common.jsonclass import LEFT_OUT
 
 EngineName: TypeAlias = Literal["pglogical", "citus", "fdw"]
 Role: TypeAlias = Literal["writer", "coordinator", "shard"]
@@ -47,6 +49,11 @@ class Topology:
     # The file in a member's Pod that verifies the other members. Every cluster has its own CA, so with `verify-full` a
     # restored copy cannot connect to the members of its original.
     ca_file: str = "/run/matriarch/tls/server-ca.crt"
+    # The home of every table that needs one and has no setting in `tables`.
+    home_writer: str | None = field(default=None, metadata=LEFT_OUT)
+    # The first member has an ordinary cluster's data, and there are no clients yet. A sharding engine connects the
+    # members as usual, but leaves the tables to `ShardingConversion.distribute_existing` and does not report them.
+    converting: bool = field(default=False, metadata=LEFT_OUT)
 
     def member(self, name: str) -> Member:
         return next(member for member in self.members if member.name == name)

@@ -11,6 +11,8 @@ PARENT_LABEL = "matriarch.dev/parent"
 """On a member, with the name of the cluster that owns it."""
 SERVES_LABEL = "topology.matriarch.dev/serves"
 """On the members that get the parent's clients, and on their Pods."""
+CONVERTING = "matriarch.dev/converting"
+"""The annotation of a parent that gets no clients yet, with the name of the Restore that is converting its data."""
 
 
 def members(cluster: Mapping[str, Any]) -> list[dict[str, Any]]:

@@ -8,7 +8,7 @@ background. The controller can be killed at any point, so every step is idempote
 from __future__ import annotations
 
 import importlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, cast
@@ -93,6 +93,7 @@ class Outcome:
     progress: str = ""  # what the operation in progress is doing
     problems: tuple[Problem, ...] = ()  # the most serious first
     requeue: float = 5.0  # seconds until the next step
+    home_writer: str | None = None  # where `Topology.home_writer` is in effect; None keeps the last report
 
 
 class Engine(Protocol):
@@ -111,6 +112,36 @@ class Engine(Protocol):
 class ShardingEngine(Engine, Protocol):
     async def create_restore_point(self, members: Members, name: str) -> None:
         """Create a restore point of this name on every member, such that together they are consistent."""
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """A reason why an existing database cannot be converted."""
+
+    message: str  # names the object, the cause and the fix
+    unenforced: tuple[str, str] | None = None  # the sharded table, by schema and name, whose `unenforced` accepts it
+
+
+class Conversion(Protocol):
+    """Implemented by the module `matriarch.topology.<name>.conversion`."""
+
+    async def find_obstacles(self, session: Connection, topology: Topology) -> list[Obstacle]:
+        """Return everything in an ordinary database that the engine would refuse with these table settings.
+
+        The session is in a read-only transaction, and need not be a superuser's. The engine is not installed.
+        """
+
+
+class ShardingConversion(Conversion, Protocol):
+    async def distribute_existing(self, members: Members, progress: Callable[[str], None]) -> None:
+        """Shard the coordinator's existing tables with their rows, and check that all arrived. Raises Refused.
+
+        It runs in a Job that holds the operation `migrate`, once all members are Active. It may be killed and repeated.
+        """
+
+
+def load_conversion(name: EngineName) -> Conversion:
+    return cast("Conversion", importlib.import_module(f"matriarch.topology.{name}.conversion"))
 
 
 def load_engine(name: EngineName) -> Engine:

@@ -763,6 +763,12 @@ spec:
                           maximum: 3
                           minimum: 2
                           type: integer
+                        homeWriter:
+                          description: The only writer that may change tables with a second unique key, unless `tables` has
+                            a setting for them. The Service `<name>-home` leads to it. A change moves the home without a conflict.
+                          maxLength: 2
+                          pattern: ^w[1-3]$
+                          type: string
                         conflictResolution:
                           description: The newest version of a row replaces the whole row. This is the default.
                           enum:
@@ -3323,6 +3329,10 @@ spec:
                     engine:
                       description: pglogical, citus or fdw.
                       maxLength: 16
+                      type: string
+                    homeWriter:
+                      description: The writer that is the home now. It differs from the spec until a move has finished.
+                      maxLength: 8
                       type: string
                     members:
                       maxItems: 33

@@ -25,6 +25,7 @@ def has_members(cluster: Mapping[str, Any]) -> bool:
 
 Identifier = Annotated[str, Field(min_length=1, max_length=63)]
 Text = Annotated[str, Field(max_length=1024)]
+WriterName = Annotated[str, Field(max_length=2, pattern=r"^w[1-3]$")]
 
 
 class ReplicatedTable(Model):
@@ -34,7 +35,7 @@ class ReplicatedTable(Model):
     """The table, as PostgreSQL spells it."""
     schema_name: Identifier | None = None
     """Defaults to `public`."""
-    home_writer: Annotated[str, Field(max_length=2, pattern=r"^w[1-3]$")] | None = None
+    home_writer: WriterName | None = None
     """The only writer that may change the table, such as `w1`."""
     unique_keys: Literal["random"] | None = None
     """`random`: two writers never choose the same value, as with tokens and UUIDs."""
@@ -45,6 +46,10 @@ class MultiPrimary(Model):
 
     writers: Annotated[int, Field(ge=2, le=3)] | None = None
     """Defaults to 2. Each writer is a cluster `<name>-wN` with `instances` instances."""
+    home_writer: WriterName | None = None
+    """The only writer that may change tables with a second unique key, unless `tables` has a setting for them. The
+    Service `<name>-home` leads to it. A change moves the home without a conflict.
+    """
     conflict_resolution: Literal["last-write-wins"] | None = None
     """The newest version of a row replaces the whole row. This is the default."""
     tables: Annotated[list[ReplicatedTable], Field(max_length=500, json_schema_extra=LIST_ATOMIC)] | None = None
@@ -128,6 +133,8 @@ class TopologyStatus(Model):
     """multi-primary or sharded."""
     engine: Annotated[str, Field(max_length=16)] | None = None
     """pglogical, citus or fdw."""
+    home_writer: Annotated[str, Field(max_length=8)] | None = None
+    """The writer that is the home now. It differs from the spec until a move has finished."""
     members: Annotated[list[MemberStatus], Field(max_length=33, json_schema_extra=list_map("name"))] | None = None
     links: Annotated[list[LinkStatus], Field(max_length=6, json_schema_extra=LIST_ATOMIC)] | None = None
     operation: OperationStatus | None = None

@@ -21,6 +21,7 @@ from matriarch.decide.verdict import Readiness
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.kube.client import Object
 from matriarch.resources import names
+from matriarch.resources.members import CONVERTING
 from matriarch.resources.topology import member_cluster
 from matriarch.topology.engine import Members
 
@@ -46,6 +47,8 @@ def describe(view: TopologyView, journal: StoredJournal) -> Topology:
         members=tuple(members),
         tables=view.tables,
         buckets=view.sharded.buckets or 12,
+        home_writer=view.multi_primary.home_writer,
+        converting=CONVERTING in b.cluster.metadata.annotations,
     )
 
 

@@ -115,5 +115,7 @@ def check_spec(view: TopologyView) -> None:
         for table in view.tables
         if table.home_writer not in (None, *view.wanted)
     ]
+    if (home := view.multi_primary.home_writer) not in (None, *view.wanted):
+        problems.append(f"homeWriter is {home}, which this cluster lacks; name another")
     if problems:
         raise Refused("; ".join(problems)[:4000], reason="InvalidSpec")
