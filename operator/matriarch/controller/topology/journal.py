@@ -44,6 +44,14 @@ class StoredJournal:
         stored = self.state.get("operation")
         return Operation(stored["type"], stored["subject"]) if stored else None
 
+    @property
+    def allows_restore_point(self) -> bool:
+        """Whether a restore point can be created beside the operation in progress.
+
+        A rebalance can take hours. The fdw engine excludes its critical steps by locks on the coordinator.
+        """
+        return self.operation is None or (self.state.get("engine"), self.operation.type) == ("fdw", "rebalance")
+
     async def begin(self, operation: Operation) -> bool:
         if self.operation not in (None, operation):
             return False
@@ -70,12 +78,14 @@ async def read_journal(env: Env, namespace: str, cluster: str) -> StoredJournal 
 
 
 async def acquire(env: Env, namespace: str, cluster: str, operation: Operation) -> bool:
-    """Start or continue an operation. Return False while another is in progress, or the cluster does not exist.
+    """Start or continue an operation. Return False while another excludes it, or the cluster does not exist.
 
     A subject of the form `Kind/name` is released automatically when that resource is deleted.
     """
     journal = await read_journal(env, namespace, cluster)
-    return journal is not None and await journal.begin(operation)
+    if journal is None:
+        return False
+    return await journal.begin(operation) or (operation.type == "backup" and journal.allows_restore_point)
 
 
 async def release(env: Env, namespace: str, cluster: str, operation: Operation) -> None:

@@ -26,6 +26,8 @@ class MemberFacts:
 class TopologyFacts:
     members: tuple[MemberFacts, ...]
     problems: tuple[Verdict, ...] = ()
+    warnings: tuple[tuple[str, str], ...] = ()
+    """Reasons and messages that do not affect readiness."""
     operation: str | None = None
     progress: str = ""
     hibernate: bool = False
@@ -42,7 +44,11 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
         )
         return verdict, hibernation_conditions(verdict, stopped=stopped)
     verdict = _verdict(facts)
-    return verdict, [*readiness_conditions(verdict), _available(facts, verdict)]
+    found = [*readiness_conditions(verdict), _available(facts, verdict)]
+    if facts.warnings:
+        reasons, messages = zip(*facts.warnings, strict=True)
+        found.append(Condition("Advice", "True", reasons[0], " ".join(messages)))
+    return verdict, found
 
 
 def _verdict(facts: TopologyFacts) -> Verdict:
