@@ -92,6 +92,7 @@ class Outcome:
     links: tuple[Link, ...] = ()
     progress: str = ""  # what the operation in progress is doing
     problems: tuple[Problem, ...] = ()  # the most serious first
+    warnings: tuple[Problem, ...] = ()  # shown in the condition Advice; the cluster stays Ready
     requeue: float = 5.0  # seconds until the next step
     home_writer: str | None = None  # where `Topology.home_writer` is in effect; None keeps the last report
 

@@ -29,6 +29,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
             Verdict(Readiness.STALLED if p.needs_user else Readiness.WORKING, p.reason, p.message[:2000])
             for p in outcome.problems
         ),
+        warnings=tuple((warning.reason, warning.message) for warning in outcome.warnings),
         operation=journal.operation.type if journal.operation else None,
         progress=outcome.progress,
         hibernate=bool(b.cluster.spec.hibernate),
