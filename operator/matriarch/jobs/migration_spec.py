@@ -88,6 +88,7 @@ class MigrationResult:
     timings: tuple[TimingResult, ...] = ()
     invalid_indexes: tuple[str, ...] = ()
     untouched: bool = False  # a failed deploy provably changed nothing
+    unfinished: bool = field(default=False, metadata=LEFT_OUT)  # needs a deploy even if nothing is pending
 
 
 def shortened(result: MigrationResult) -> MigrationResult:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
-from matriarch.migrations.drivers.base import Database, Timeouts
+from matriarch.migrations.drivers.base import Database, JudgesResult, Timeouts
 from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
@@ -80,7 +80,7 @@ async def deploy(
 
     `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is
     accepted and something is pending, and stops the deploy if it raises. Raises DeployFailed. Any other MatriarchError
-    means that no migration has started.
+    means that no migration has started, or that all were applied and their result was refused (see JudgesResult).
     """
     source.check_engine(database.engine)
     table = HISTORY_TABLES[source.tool]
@@ -91,14 +91,20 @@ async def deploy(
         check_plan(plan, allow_destructive, allow_missing=allow_missing)
         pending = set(plan.pending)
         if not pending:
+            if isinstance(database, JudgesResult):
+                await database.start_deploy(())
+                await database.finish_deploy()
             return DeployResult(plan, invalid_indexes=plan.invalid_indexes)
         if before_changes is not None:
             await before_changes(plan)
+        files = await pending_files(database, source, plan)
+        if isinstance(database, JudgesResult):
+            await database.start_deploy(files)
         await database.create_history(table)
         await database.watch_existing_data()
         applied: list[AppliedMigration] = []
         failure = None
-        for file in await pending_files(database, source, plan):
+        for file in files:
             progress(DeployProgress("Applying", file.name, len(applied), len(pending)))
             outcome = await apply_migration(database, file, table, may_destroy=file.name in allow_destructive)
             if isinstance(outcome, Failure):
@@ -112,6 +118,8 @@ async def deploy(
         with contextlib.suppress(MatriarchError):  # A lost connection must not hide what was applied.
             await database.reset_session()
             result = replace(result, invalid_indexes=await database.invalid_indexes())
+        if failure is None and isinstance(database, JudgesResult):
+            await database.finish_deploy()
     if failure is not None:
         raise DeployFailed(result, failure)
     return result

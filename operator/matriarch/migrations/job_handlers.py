@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import logging
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import get_args
 from urllib.parse import urlencode
@@ -30,6 +31,7 @@ from matriarch.jobs.runner import Job
 from matriarch.migrations import command_tool
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import ALLOW_ADVICE, DeployFailed, DeployProgress, deploy
+from matriarch.migrations.drivers.base import JudgesResult
 from matriarch.migrations.plan import Plan, check_plan, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse, restored_copy
@@ -60,7 +62,8 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
     # The lock waits for the session of a killed deploy, whose last statement may still be running.
     async with database.deploy_lock(_timeouts(task.options), lambda: _log_progress(DeployProgress("Waiting"))):
         plan = await read_plan(database, source)
-    report = _report(plan, source)
+        unfinished = isinstance(database, JudgesResult) and await database.is_deploy_unfinished()
+    report = replace(_report(plan, source), unfinished=unfinished)
     try:
         check_plan(plan, task.options.allow_destructive, allow_missing=task.options.allow_missing)
     except Refused as error:

@@ -22,6 +22,7 @@ from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run, Step
+from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
@@ -58,7 +59,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     facts = MigrationFacts(
         now=cluster.now,
         uid=metadata.uid,
-        revision=_revision(migration, cluster, config_map),
+        revision=current_revision(_revision(migration, cluster, config_map), topology.settings_digest(cluster), run),
         run=run,
         backs_up=spec.backs_up,
         rehearses=bool(spec.rehearse),
@@ -97,7 +98,7 @@ async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, en
     report = job.report.migration if job.report is not None else None
     pending = None
     if report is not None:  # the user's own tool counts as one migration, which is pending until it has succeeded
-        pending = report.history.pending_count if report.history is not None else 1
+        pending = max(report.history.pending_count, int(report.unfinished)) if report.history is not None else 1
     unreadable = _source_failure(pods) if job.job is not None and job.result is None else None
     facts = replace(
         facts,

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
+
 from matriarch.api.migration import Migration
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
@@ -28,6 +31,17 @@ def unsupported(migration: Migration, cluster: BackupContext) -> Verdict | None:
         f"A multi-primary or sharded cluster does not support {' or '.join(options)}. Remove it from the Migration."
     )
     return Verdict(Readiness.STALLED, "InvalidSpec", message)
+
+
+def settings_digest(cluster: BackupContext) -> str | None:
+    """Return a digest of the settings that decide which tables the cluster accepts."""
+    if cluster.cluster_object is None or not cluster.has_members:
+        return None
+    replication = cluster.cluster_object["spec"]["replication"]
+    mode = replication.get("multiPrimary") or replication.get("sharded") or {}
+    return hashlib.sha256(
+        json.dumps([mode.get("tables"), mode.get("homeWriter")], sort_keys=True).encode()
+    ).hexdigest()[:8]
 
 
 async def read_topology(cluster: BackupContext, env: Env) -> Topology | None:

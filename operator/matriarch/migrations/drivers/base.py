@@ -7,13 +7,13 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from matriarch.common.errors import Unavailable
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.source import Engine
+from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.steps import Step
 
 if TYPE_CHECKING:
@@ -138,6 +138,20 @@ class Database(Protocol):
 
     async def erase(self, other_schemas: Sequence[str]) -> None:
         """Drop everything in the database's own schema, and the other schemas."""
+
+
+@runtime_checkable
+class JudgesResult(Protocol):
+    """A Database whose rules apply to the result of a deploy, and not to each migration. Needs the deploy lock."""
+
+    async def start_deploy(self, pending: Sequence[MigrationFile]) -> None:
+        """Called before the first change of every deploy, also if nothing is pending."""
+
+    async def finish_deploy(self) -> None:
+        """Called once nothing is pending. Open the tables for writes, or raise Refused with all their problems."""
+
+    async def is_deploy_unfinished(self) -> bool:
+        """Whether `finish_deploy` has work left from an earlier deploy. Changes nothing."""
 
 
 async def poll_lock(try_lock: Callable[[], Awaitable[bool]], timeout: float, on_wait: Callable[[], None]) -> None:
