@@ -231,7 +231,7 @@ spec:
                     ? self.replication.sharded.buckets : 12) == (has(oldSelf.replication) && has(oldSelf.replication.sharded)
                     && has(oldSelf.replication.sharded.buckets) ? oldSelf.replication.sharded.buckets : 12)'
                 - fieldPath: .replication
-                  message: 'replication.mode cannot change: create a new cluster and move the data'
+                  message: 'replication.mode cannot change: create a new cluster, for example with `matriarch topology plan`'
                   rule: (has(self.replication) && has(self.replication.mode) && self.replication.mode in ['multi-primary',
                     'master-master']) == (has(oldSelf.replication) && has(oldSelf.replication.mode) && oldSelf.replication.mode
                     in ['multi-primary', 'master-master']) && (has(self.replication) && has(self.replication.mode) && self.replication.mode
@@ -856,6 +856,10 @@ spec:
                                 description: Accepts that unique keys without `key`, and foreign keys to other shards, are
                                   not enforced across shards.
                                 type: boolean
+                        serializable:
+                          description: 'Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check after it.
+                            Defaults to true for clusters created by 0.4.0 or later.'
+                          type: boolean
                     sync:
                       description: How many replicas must have a commit on disk before it is acknowledged.
                       type: object
@@ -2390,6 +2394,7 @@ spec:
                           - r
                           - pooler-rw
                           - pooler-ro
+                          - home
                         type: string
                       labels:
                         description: Labels to add.
@@ -2432,6 +2437,7 @@ spec:
                           - r
                           - pooler-rw
                           - pooler-ro
+                          - home
                         type: string
                       type:
                         description: Defaults to `ClusterIP`.

@@ -24,6 +24,7 @@ from matriarch.api.backup.stores import (
 from matriarch.api.cluster.postgresql import Bootstrap, Parameters
 from matriarch.api.cluster.rules import PARAMETERS, not_backup, not_pooler
 from matriarch.api.cluster.spec import Annotations, Resources, Scheduling, SecretName
+from matriarch.api.cluster.topology import ConversionTarget
 from matriarch.api.model import (
     LIST_ATOMIC,
     ClusterName,
@@ -171,6 +172,7 @@ class Overrides(Model):
 
     instances: Annotated[int, Field(ge=1, le=9)] | None = None
     """Defaults to the source cluster's count."""
+    replication: ConversionTarget | None = None
     storage: StorageOverride | None = None
     resources: Resources | None = None
     scheduling: Scheduling | None = None

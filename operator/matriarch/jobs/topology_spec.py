@@ -57,3 +57,10 @@ class Topology:
 
     def member(self, name: str) -> Member:
         return next(member for member in self.members if member.name == name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConvertTask:
+    """Finish the conversion of an ordinary cluster's data, once the members are connected."""
+
+    topology: Topology

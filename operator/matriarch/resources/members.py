@@ -15,6 +15,10 @@ CONVERTING = "matriarch.dev/converting"
 """The annotation of a parent that gets no clients yet, with the name of the Restore that is converting its data."""
 
 
+def home_service(parent: str) -> str:
+    return f"{parent}-home"
+
+
 def members(cluster: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return `status.topology.members`, which is empty for an ordinary cluster."""
     return list(((cluster.get("status") or {}).get("topology") or {}).get("members") or ())

@@ -27,11 +27,13 @@ _JDBC = "sslmode=require&connectTimeout=2&tcpKeepAlive=true"
 _POOLER_PREFIXES = {"rw": "pooler-", "ro": "pooler-ro-"}
 
 
-def credentials(b: Blueprint, name: str, *, user: str, database: str, password: str, authority: str) -> Object:
+def credentials(
+    b: Blueprint, name: str, *, user: str, database: str, password: str, authority: str, home: str | None = None
+) -> Object:
     """Build a Secret with the keys of `credential_data`. It has no owner, so it outlives the cluster."""
     pooler = b.defaults.pooler
     suffixes = pooler.suffixes if pooler is not None and name == names.app_secret(b.name) else ()
-    data = credential_data(b.name, b.namespace, Login(user, password, database), authority, suffixes)
+    data = credential_data(b.name, b.namespace, Login(user, password, database), authority, suffixes, home)
     return {**_secret(b, name, {}, owned=False), "data": data}
 
 
@@ -41,7 +43,7 @@ def pooler_suffixes(secret: Object) -> list[str]:
 
 
 def credential_data(
-    cluster: str, namespace: str, login: Login, authority: str, poolers: Iterable[str]
+    cluster: str, namespace: str, login: Login, authority: str, poolers: Iterable[str], home: str | None = None
 ) -> dict[str, str]:
     """Return the encoded `data` of a Secret with credentials in the common client formats.
 
@@ -54,7 +56,8 @@ def credential_data(
     a writable server, because a primary with a full volume would then be unreachable even for reading or freeing space.
     A standby itself rejects clients that were routed to it as the primary (`decide/instance/routing.py`).
 
-    The keys that start with `pooler` connect through the pooler, which does not admit superusers.
+    The keys that start with `pooler` connect through the pooler, which does not admit superusers. Those that start
+    with `home` use the Service `home`, which follows the home writer of a multi-primary cluster.
     """
     host, port = names.write_host(cluster, namespace), "5432"
     data = {
@@ -70,16 +73,19 @@ def credential_data(
         "service": login.service(cluster, host, _TRANSPORT),
         "ca.crt": authority,
     }
-    for suffix in poolers:
-        prefix, through = _POOLER_PREFIXES[suffix], names.pooler_host(cluster, namespace, suffix)
+    routes = [(_POOLER_PREFIXES[suffix], names.pooler_service(cluster, suffix), _TO_POOLER) for suffix in poolers]
+    if home is not None:
+        routes.append(("home-", home, _TRANSPORT))
+    for prefix, service, transport in routes:
+        through = f"{service}.{namespace}.svc"
         data |= {
             f"{prefix}host": through,
             f"{prefix}uri": login.uri(through),
-            f"{prefix}uri-libpq": login.libpq(through, _TO_POOLER),
+            f"{prefix}uri-libpq": login.libpq(through, transport),
             f"{prefix}jdbc-uri": login.jdbc(through),
         }
         data["pgpass"] += login.pgpass(through)
-        data["service"] += "\n" + login.service(names.pooler_service(cluster, suffix), through, _TO_POOLER)
+        data["service"] += "\n" + login.service(service, through, transport)
     return _encode(data)
 
 

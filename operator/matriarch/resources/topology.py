@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.members import PARENT_LABEL, SERVES_LABEL
+from matriarch.resources.members import PARENT_LABEL, SERVES_LABEL, home_service
 from matriarch.resources.services import POSTGRES, exposure
 
 _NOT_INHERITED = ("cache", "services", "metadata", "parameters", "replication")
@@ -31,6 +31,7 @@ def server_names(b: Blueprint, member: str) -> list[str]:
     """Return the DNS names for a member's certificate: its own, and those of the parent's Services."""
     cluster, suffixes = member_cluster(b.name, member), (f".{b.namespace}.svc", f".{b.namespace}.svc.cluster.local")
     services = [f"{name}-{service}" for name in (b.name, cluster) for service in _ROLE_OF_SERVICE]
+    services.append(home_service(b.name))
     return [
         "localhost",
         *(f"{service}{suffix}" for service in services for suffix in ("", f".{b.namespace}", *suffixes)),
@@ -73,20 +74,26 @@ def services(b: Blueprint, *, sticky: bool) -> list[Object]:
     With `sticky`, a client stays with one writer, and so reads its own writes.
     """
     return [
-        {
-            "apiVersion": "v1",
-            "kind": "Service",
-            "metadata": b.metadata(f"{b.name}-{suffix}"),
-            "spec": {
-                **exposure(b, f"{b.name}-{suffix}"),
-                "ports": [{**POSTGRES, "targetPort": POSTGRES["port"]}],
-                "selector": {
-                    SERVES_LABEL: b.name,
-                    "app.kubernetes.io/component": "database",
-                    **({names.ROLE_LABEL: role} if role else {}),
-                },
-                "sessionAffinity": "ClientIP" if sticky else "None",
-            },
-        }
+        _service(b, f"{b.name}-{suffix}", {names.ROLE_LABEL: role} if role else {}, sticky=sticky)
         for suffix, role in _ROLE_OF_SERVICE.items()
     ]
+
+
+def service_of_home(b: Blueprint, home: str | None) -> Object:
+    """Build `-home`, which leads to the home writer's primary. Without a home it equals `-rw`."""
+    writer = {names.CLUSTER_LABEL: member_cluster(b.name, home)} if home else {}
+    return _service(b, home_service(b.name), {names.ROLE_LABEL: "primary", **writer}, sticky=home is None)
+
+
+def _service(b: Blueprint, name: str, selector: Mapping[str, str], *, sticky: bool) -> Object:
+    return {
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": b.metadata(name),
+        "spec": {
+            **exposure(b, name),
+            "ports": [{**POSTGRES, "targetPort": POSTGRES["port"]}],
+            "selector": {SERVES_LABEL: b.name, "app.kubernetes.io/component": "database", **selector},
+            "sessionAffinity": "ClientIP" if sticky else "None",
+        },
+    }

@@ -238,7 +238,7 @@ spec:
                     ? self.replication.sharded.buckets : 12) == (has(oldSelf.replication) && has(oldSelf.replication.sharded)
                     && has(oldSelf.replication.sharded.buckets) ? oldSelf.replication.sharded.buckets : 12)'
                 - fieldPath: .replication
-                  message: 'replication.mode cannot change: create a new cluster and move the data'
+                  message: 'replication.mode cannot change: create a new cluster, for example with `matriarch topology plan`'
                   rule: (has(self.replication) && has(self.replication.mode) && self.replication.mode in ['multi-primary',
                     'master-master']) == (has(oldSelf.replication) && has(oldSelf.replication.mode) && oldSelf.replication.mode
                     in ['multi-primary', 'master-master']) && (has(self.replication) && has(self.replication.mode) && self.replication.mode
@@ -863,6 +863,10 @@ spec:
                                 description: Accepts that unique keys without `key`, and foreign keys to other shards, are
                                   not enforced across shards.
                                 type: boolean
+                        serializable:
+                          description: 'Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check after it.
+                            Defaults to true for clusters created by 0.4.0 or later.'
+                          type: boolean
                     sync:
                       description: How many replicas must have a commit on disk before it is acknowledged.
                       type: object
@@ -2397,6 +2401,7 @@ spec:
                           - r
                           - pooler-rw
                           - pooler-ro
+                          - home
                         type: string
                       labels:
                         description: Labels to add.
@@ -2439,6 +2444,7 @@ spec:
                           - r
                           - pooler-rw
                           - pooler-ro
+                          - home
                         type: string
                       type:
                         description: Defaults to `ClusterIP`.

@@ -907,6 +907,135 @@ spec:
                           maximum: 9
                           minimum: 1
                           type: integer
+                        replication:
+                          description: Converts an ordinary cluster's backup. `matriarch topology plan` prints these settings.
+                          required:
+                            - mode
+                          type: object
+                          properties:
+                            mode:
+                              description: The mode of the new cluster.
+                              enum:
+                                - multi-primary
+                                - sharded
+                              type: string
+                            multiPrimary:
+                              description: Settings of mode `multi-primary`.
+                              type: object
+                              properties:
+                                writers:
+                                  description: Defaults to 2. Each writer is a cluster `<name>-wN` with `instances` instances.
+                                  maximum: 3
+                                  minimum: 2
+                                  type: integer
+                                homeWriter:
+                                  description: The only writer that may change tables with a second unique key, unless `tables`
+                                    has a setting for them. The Service `<name>-home` leads to it. A change moves the home
+                                    without a conflict.
+                                  maxLength: 2
+                                  pattern: ^w[1-3]$
+                                  type: string
+                                conflictResolution:
+                                  description: The newest version of a row replaces the whole row. This is the default.
+                                  enum:
+                                    - last-write-wins
+                                  type: string
+                                tables:
+                                  description: Settings of single tables. All tables are replicated.
+                                  maxItems: 500
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: How a table with a second unique key avoids conflicts. Other tables need
+                                      no entry.
+                                    required:
+                                      - name
+                                    type: object
+                                    properties:
+                                      name:
+                                        description: The table, as PostgreSQL spells it.
+                                        maxLength: 63
+                                        minLength: 1
+                                        type: string
+                                      schemaName:
+                                        description: Defaults to `public`.
+                                        maxLength: 63
+                                        minLength: 1
+                                        type: string
+                                      homeWriter:
+                                        description: The only writer that may change the table, such as `w1`.
+                                        maxLength: 2
+                                        pattern: ^w[1-3]$
+                                        type: string
+                                      uniqueKeys:
+                                        description: '`random`: two writers never choose the same value, as with tokens and
+                                          UUIDs.'
+                                        enum:
+                                          - random
+                                        type: string
+                                compareSchedule:
+                                  description: When the writers' rows are compared, as a cron expression in UTC, or `never`.
+                                    Defaults to `0 3 * * *`.
+                                  maxLength: 100
+                                  type: string
+                            sharded:
+                              description: Settings of mode `sharded`.
+                              type: object
+                              properties:
+                                engine:
+                                  description: Defaults to `citus` if the image has it, and otherwise to `fdw`. Fixed once
+                                    chosen.
+                                  enum:
+                                    - citus
+                                    - fdw
+                                  type: string
+                                shards:
+                                  description: Defaults to 2. Each shard is a cluster `<name>-sN`. A change moves data online.
+                                  maximum: 32
+                                  minimum: 1
+                                  type: integer
+                                buckets:
+                                  description: The number of parts into which each table is split, and the most shards. Defaults
+                                    to 12. Immutable.
+                                  maximum: 128
+                                  minimum: 1
+                                  type: integer
+                                tables:
+                                  description: The sharded tables. All others are reference tables.
+                                  maxItems: 200
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: A table whose rows are spread over the shards.
+                                    required:
+                                      - name
+                                      - key
+                                    type: object
+                                    properties:
+                                      name:
+                                        description: The table, as PostgreSQL spells it.
+                                        maxLength: 63
+                                        minLength: 1
+                                        type: string
+                                      schemaName:
+                                        description: Defaults to `public`.
+                                        maxLength: 63
+                                        minLength: 1
+                                        type: string
+                                      key:
+                                        description: The column whose hash selects the shard. Rows with equal keys share a
+                                          shard, across tables.
+                                        maxLength: 63
+                                        minLength: 1
+                                        type: string
+                                      unenforced:
+                                        description: Accepts that unique keys without `key`, and foreign keys to other shards,
+                                          are not enforced across shards.
+                                        type: boolean
+                                serializable:
+                                  description: 'Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check
+                                    after it. Defaults to true for clusters created by 0.4.0 or later.'
+                                  type: boolean
                         storage:
                           description: The volumes of the new cluster.
                           type: object

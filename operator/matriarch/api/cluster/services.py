@@ -8,7 +8,7 @@ from pydantic import Field
 
 from matriarch.api.model import LIST_ATOMIC, Model, Rule
 
-ServiceName = Literal["rw", "ro", "r", "pooler-rw", "pooler-ro"]
+ServiceName = Literal["rw", "ro", "r", "pooler-rw", "pooler-ro", "home"]
 Cidr = Annotated[str, Field(max_length=43, pattern=r"^[0-9a-fA-F.:]+/[0-9]{1,3}$")]
 
 

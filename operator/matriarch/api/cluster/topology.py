@@ -82,6 +82,19 @@ class Sharded(Model):
     """The number of parts into which each table is split, and the most shards. Defaults to 12. Immutable."""
     tables: Annotated[list[ShardedTable], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = None
     """The sharded tables. All others are reference tables."""
+    serializable: bool | None = None
+    """Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check after it. Defaults to true for clusters
+    created by 0.4.0 or later.
+    """
+
+
+class ConversionTarget(Model):
+    """Converts an ordinary cluster's backup. `matriarch topology plan` prints these settings."""
+
+    mode: Literal["multi-primary", "sharded"]
+    """The mode of the new cluster."""
+    multi_primary: MultiPrimary | None = None
+    sharded: Sharded | None = None
 
 
 class MemberStatus(Model):

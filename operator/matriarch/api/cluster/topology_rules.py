@@ -8,21 +8,7 @@ from pydantic.alias_generators import to_snake
 
 from matriarch.api.cluster.topology import MODES
 from matriarch.api.model import Rule
-
-MAX_NAME = 36  # a member's name adds up to four characters, as in `-s12`
-
-_PER_MEMBER = "it names instances, and every member has its own"
-_UNSUPPORTED = {
-    "primary": _PER_MEMBER,
-    "replication.priorities": _PER_MEMBER,
-    "replication.delayed": _PER_MEMBER,
-    "replication.cascading": _PER_MEMBER,
-    "bootstrap.fromStore": "its members are restored together, by a Restore",
-    "replica": "a replica cluster follows a single primary",
-    "pooler": "a pooler follows a single primary",
-    "tls": "members verify each other by the cluster's own CA",
-}
-"""The spec fields that both modes refuse, each with the reason."""
+from matriarch.common.topology_limits import MAX_NAME, UNSUPPORTED, UNTESTED_VERSIONS
 
 
 def _is(mode: str | None, spec: str = "self") -> str:
@@ -69,17 +55,16 @@ def _needs_mode(path: str, mode: str) -> Rule:
 
 
 _BUCKETS, _SHARDS = "replication.sharded.buckets", "replication.sharded.shards"
-_UNTESTED_VERSIONS = ["18"]  # with several primaries
 
 TOPOLOGY_SPEC: tuple[Rule, ...] = (
     Rule(
         cel=f"!{_is('multi-primary')} || has(self.image) || !has(self.version) || "
-        f"!(string(self.version) in {_UNTESTED_VERSIONS})",
-        message=f'multi-primary is not supported on PostgreSQL {", ".join(_UNTESTED_VERSIONS)}: use version "17"',
+        f"!(string(self.version) in {UNTESTED_VERSIONS})",
+        message=f'multi-primary is not supported on PostgreSQL {", ".join(UNTESTED_VERSIONS)}: use version "17"',
         field=".version",
-        broken=lambda spec: _mode(spec) == "multi-primary" and not spec.image and spec.version in _UNTESTED_VERSIONS,
+        broken=lambda spec: _mode(spec) == "multi-primary" and not spec.image and spec.version in UNTESTED_VERSIONS,
     ),
-    *(_refuse(path, why) for path, why in _UNSUPPORTED.items()),
+    *(_refuse(path, why) for path, why in UNSUPPORTED.items()),
     _needs_mode("replication.multiPrimary", "multi-primary"),
     _needs_mode("replication.sharded", "sharded"),
     Rule(
@@ -102,7 +87,7 @@ TOPOLOGY_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel=" && ".join(f"{_is(mode)} == {_is(mode, 'oldSelf')}" for mode in ("multi-primary", "sharded")),
-        message="replication.mode cannot change: create a new cluster and move the data",
+        message="replication.mode cannot change: create a new cluster, for example with `matriarch topology plan`",
         field=".replication",
     ),
     Rule(

@@ -1,4 +1,4 @@
-"""`matriarch writers`: compare and repair the writers of a multi-primary cluster."""
+"""`matriarch writers`: compare and repair the writers of a multi-primary cluster, and move its home."""
 
 from __future__ import annotations
 
@@ -9,7 +9,21 @@ import typer
 from matriarch.cli.options import ClusterName, Json, Namespace, Timeout, wants_json
 from matriarch.cli.tree import App
 
-writers_app = App("Compare and repair the writers of a multi-primary cluster.")
+writers_app = App("Compare and repair writers, or move the home writer.")
+
+
+@writers_app.command()
+def home(
+    name: ClusterName,
+    to: Annotated[str | None, typer.Option("--to", help="The new home, such as w2.")] = None,
+    namespace: Namespace = None,
+    output: Json = "text",
+    timeout: Timeout = 300,
+) -> None:
+    """Show the home writer, or move it and wait. A move disconnects the clients of the former home."""
+    from matriarch.cli.kubernetes import writers
+
+    writers.home(name, namespace, to, as_json=wants_json(output), timeout=timeout)
 
 
 @writers_app.command()

@@ -1,4 +1,4 @@
-"""Request a comparison or a repair by an annotation, and follow it in `status.comparison`."""
+"""Request a comparison, a repair or another home writer, and follow it in the status."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from matriarch.cli.terminal import Exit, ago, confirm, note, printable, show, sh
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.topology.comparison import CONDITION, is_running
 from matriarch.kube.client import Kube, Object
-from matriarch.resources.members import members
+from matriarch.resources.members import home_service, members
 from matriarch.resources.names import COMPARE, REPAIR
 
 RESPONSE_TIMEOUT = 75.0  # seconds for the operator to accept a request while nothing else runs
@@ -40,6 +40,58 @@ def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json:
         lambda kube, here: request_run(kube, here, name, REPAIR, request, timeout), namespace, interrupted=interrupted
     )
     _show(done, as_json=as_json)
+
+
+def home(name: str, namespace: str | None, to: str | None, *, as_json: bool, timeout: float) -> None:
+    async def work(kube: Kube, here: str) -> Object:
+        found = await _get_writers(kube, here, name)
+        return (
+            found if to is None else await move_home(kube, found, to.strip().lower().removeprefix(f"{name}-"), timeout)
+        )
+
+    writer = cluster.call(work, namespace)["status"]["topology"].get("homeWriter")
+    if as_json:
+        show_json({"homeWriter": writer, "service": writer and home_service(name)})
+    elif writer is None:
+        show(f"{name} has no home writer. Set one with --to.")
+    else:
+        show(f"The home writer of {name} is {writer}. The Service {home_service(name)} leads to it.")
+
+
+async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Object:
+    """Change the spec, and return the cluster once clients reach the new home. Raises Refused or Unavailable."""
+    namespace, name = obj["metadata"]["namespace"], obj["metadata"]["name"]
+    active = [member["name"] for member in members(obj) if member["state"] == "Active"]
+    if writer not in active:
+        raise Refused(
+            f"{name} has no active writer {writer}. Active: {', '.join(active) or 'none'}.", reason="NotFound"
+        )
+    settings = obj["spec"]["replication"].get("multiPrimary", {})
+    if own := [table["name"] for table in settings.get("tables", ()) if table.get("homeWriter") not in (None, writer)]:
+        raise Refused(
+            printable(f"These tables have a homeWriter of their own, and would stay behind: {', '.join(own)}. ")
+            + "Change spec.replication.multiPrimary instead.",
+            reason="InvalidSpec",
+        )
+    change = {"spec": {"replication": {"multiPrimary": {"homeWriter": writer}}}}
+    generation = (await kube.patch("DatabaseCluster", namespace, name, change))["metadata"]["generation"]
+    started, shown = time.monotonic(), ""
+    while time.monotonic() - started < timeout:
+        await asyncio.sleep(POLL_SECONDS)
+        try:
+            found = await cluster.get_cluster(kube, namespace, name)
+        except Unavailable:  # The API server may be back soon.
+            continue
+        if found["spec"]["replication"].get("multiPrimary", {}).get("homeWriter") != writer:
+            raise Refused("Another client changed homeWriter. With GitOps, change it in Git.", reason="Superseded")
+        if found["status"]["observedGeneration"] < generation:
+            continue
+        if found["status"]["topology"].get("homeWriter") == writer:
+            return found
+        message = cluster.condition(found, "Ready").get("message", "")
+        if message != shown and not cluster.is_true(found, "Ready"):
+            note(printable(shown := message))
+    raise Unavailable(f"The home has not moved within {timeout:g} s. The operator keeps trying. {printable(shown)}")
 
 
 def check_repair(obj: Object, writer: str) -> None:

@@ -11,6 +11,7 @@ from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, gathe
 from matriarch.controller.backup.job import RESTORE
 from matriarch.controller.backup.restorability import record_attempt
 from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
+from matriarch.controller.conversion.restore import is_conversion, reconcile_conversion
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, create_job, read_job, resume_job
@@ -55,6 +56,8 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
             await application.restart_workloads(env, key.namespace)
         return None
     restore = Restore.model_validate(found)
+    if is_conversion(restore):
+        return await reconcile_conversion(found, restore, env)
     if await topology_restore.concerns_members(restore, env):
         return await topology_restore.reconcile_restore(found, restore, env)
     context = await gather(key.namespace, target, env)

@@ -22,6 +22,7 @@ from matriarch.decide.role.facts import Credentials
 from matriarch.decide.role.rotation import PasswordState, RotationPolicy, login_of, next_state
 from matriarch.kube.client import Object
 from matriarch.resources import names, secrets
+from matriarch.resources.members import home_service
 
 CLUSTER_LABEL = "matriarch.dev/role-of"
 """Label on a role's Secret. The usual cluster label would make the Secret part of every reconcile of the cluster."""
@@ -100,6 +101,7 @@ def plan_secret(
         secrets.Login(state.username, password, role.spec.database or cluster.database),
         pki.text(application, "ca.crt"),
         secrets.pooler_suffixes(application),
+        home_service(cluster.name) if "home-uri" in application["data"] else None,
     )
     is_new = state != before or data["uri"] != (found or {}).get("data", {}).get("uri")
     # A pooler logs in with keys that it derives from the verifier. A repaired password must have the same verifier.

@@ -6,6 +6,7 @@ import functools
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
@@ -18,7 +19,7 @@ from matriarch.controller.topology.view import TopologyView, read_view
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.topology.members import role_of
 from matriarch.decide.verdict import Readiness
-from matriarch.jobs.topology_spec import Member, Topology
+from matriarch.jobs.topology_spec import EngineName, Member, Topology
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.members import CONVERTING
@@ -40,11 +41,17 @@ def describe(view: TopologyView, journal: StoredJournal) -> Topology:
         for name, state in journal.members.items()
         if state != "Removed"
     )
+    return replace(describe_spec(view, journal.state["engine"]), members=tuple(members))
+
+
+def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
+    """Return what the spec alone decides, without the members."""
+    b = view.blueprint
     return Topology(
-        engine=journal.state["engine"],
+        engine=engine,
         database=b.defaults.database,
         owner=b.defaults.owner,
-        members=tuple(members),
+        members=(),
         tables=view.tables,
         buckets=view.sharded.buckets or 12,
         home_writer=view.multi_primary.home_writer,

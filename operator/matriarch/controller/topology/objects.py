@@ -17,7 +17,7 @@ from matriarch.controller.topology.view import TopologyView
 from matriarch.decide.cluster.facts import Ref
 from matriarch.kube.client import Object
 from matriarch.resources import names, secrets, topology
-from matriarch.resources.members import SERVES_LABEL
+from matriarch.resources.members import SERVES_LABEL, home_service
 from matriarch.resources.metadata import with_metadata
 
 RENEW_AFTER = timedelta(days=60)
@@ -60,8 +60,11 @@ async def write_credentials(view: TopologyView, env: Env) -> None:
     }
     copies = {f"{key}.password": password for key, password in passwords.items()}
     manifests = [secrets.authority(b, {"tls.crt": pair.certificate, "tls.key": pair.key, **copies})]
+    home = home_service(b.name) if view.has_home_service else None
     manifests += [
-        secrets.credentials(b, name, user=user, database=database, password=passwords[key], authority=pair.certificate)
+        secrets.credentials(
+            b, name, user=user, database=database, password=passwords[key], authority=pair.certificate, home=home
+        )
         for key, (name, user, database) in logins.items()
     ]
     for manifest in manifests:
@@ -77,6 +80,10 @@ async def write_services(view: TopologyView, env: Env) -> None:
         await _apply(service, view, env)
     if (refused := await sync_metadata(view.blueprint.cluster, view.existing, env)) is not None:
         raise refused
+
+
+async def write_home_service(view: TopologyView, home: str | None, env: Env) -> None:
+    await _apply(topology.service_of_home(view.blueprint, home), view, env)
 
 
 async def write_member(view: TopologyView, name: str, manifest: Object, env: Env) -> None:
@@ -117,7 +124,9 @@ async def _write_certificate(view: TopologyView, member: str, env: Env) -> None:
     found = view.existing.get(Ref("Secret", name))
     pair = pki.Pair(pki.text(found, "tls.crt"), pki.text(found, "tls.key"))
     issued = pki.describe(pair.certificate)
-    if issued is None or view.now - issued.not_before > RENEW_AFTER or pki.text(found, "ca.crt") != signer.certificate:
+    is_due = issued is None or view.now - issued.not_before > RENEW_AFTER
+    lacks_home = issued is not None and view.has_home_service and home_service(b.name) not in issued.hosts
+    if is_due or lacks_home or pki.text(found, "ca.crt") != signer.certificate:
         cluster = topology.member_cluster(b.name, member)
         pair = pki.issue(signer, cluster, topology.server_names(b, member), view.now, server=True)
     data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": signer.certificate}

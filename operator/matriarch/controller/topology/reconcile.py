@@ -12,11 +12,13 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.controller import sql
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.status import refuse
+from matriarch.controller.conversion.parent import member_being_converted, withhold_clients
 from matriarch.controller.env import Env
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology import objects
 from matriarch.controller.topology.access import members_of
 from matriarch.controller.topology.comparison import reconcile_comparison
+from matriarch.controller.topology.home import follow_home
 from matriarch.controller.topology.journal import StoredJournal, release_abandoned
 from matriarch.controller.topology.restored_members import members_being_restored
 from matriarch.controller.topology.status import report
@@ -46,10 +48,12 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         await objects.write_services(view, env)
         await release_abandoned(env, view.blueprint.namespace, journal)
         health.wake(env, resource)
-        restoring = await members_being_restored(view, journal, env)
-        await _choose_engine(view, journal, env)
+        if not (restoring := member_being_converted(view)):
+            restoring = await members_being_restored(view, journal, env)
+            await _choose_engine(view, journal, env)
         await _write_members(view, journal, env, restoring)
         outcome = Outcome(members={}) if restoring else await _run_engine(view, journal, env)
+        outcome = await follow_home(view, journal, withhold_clients(view, outcome), env)
         if await _record_states(view, journal, outcome, env):
             await _write_members(view, journal, env)
     except (Refused, Corrupt) as error:

@@ -51,7 +51,7 @@ async def reconcile_restore(found: Object, restore: Restore, env: Env) -> float 
     except (Refused, *REFUSALS) as error:
         verdict = Verdict(Readiness.STALLED, getattr(error, "reason", "") or "Refused", str(error))
     phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
-    await _record(found, status, phase, verdict, env)
+    await record_status(found, status, phase, verdict, env)
     return POLL if phase is Phase.RUNNING else None
 
 
@@ -174,7 +174,7 @@ def _new_cluster(restore: Restore, backup: Object) -> Object:
     return {"kind": "DatabaseCluster", "metadata": {**metadata, "annotations": annotations}, "spec": spec}
 
 
-async def _record(found: Object, status: Object, phase: Phase, verdict: Verdict, env: Env) -> None:
+async def record_status(found: Object, status: Object, phase: Phase, verdict: Verdict, env: Env) -> None:
     metadata, previous, now = found["metadata"], found.get("status") or {}, rfc3339(env.now())
     status.setdefault("startedAt", now)
     status |= {

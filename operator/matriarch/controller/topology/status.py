@@ -95,6 +95,7 @@ def _topology(view: TopologyView, journal: StoredJournal, outcome: Outcome, memb
         {
             "mode": view.mode,
             "engine": journal.state.get("engine"),
+            "homeWriter": journal.state.get("reportedHome"),
             "members": [_member(view, member, outcome) for member in members],
             "links": [without_none(link) for link in links] or None,
             "operation": operation and without_none({**operation, "message": outcome.progress[:1024] or None}),

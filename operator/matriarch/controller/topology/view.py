@@ -20,7 +20,7 @@ from matriarch.jobs.topology_spec import Table
 from matriarch.kube.client import Object
 from matriarch.resources import names, topology
 from matriarch.resources.blueprint import Blueprint
-from matriarch.resources.members import PARENT_LABEL
+from matriarch.resources.members import PARENT_LABEL, home_service
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +46,12 @@ class TopologyView:
     def sharded(self) -> Sharded:
         replication = self.blueprint.cluster.spec.replication
         return (replication and replication.sharded) or Sharded()
+
+    @property
+    def has_home_service(self) -> bool:
+        """The Service stays when `homeWriter` is removed, because applications may still use it."""
+        exists = Ref("Service", home_service(self.blueprint.name)) in self.existing
+        return exists or self.multi_primary.home_writer is not None
 
     @property
     def wanted(self) -> tuple[str, ...]:

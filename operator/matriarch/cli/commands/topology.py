@@ -1,0 +1,81 @@
+"""`matriarch topology`: convert a database to multi-primary or sharded."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from matriarch.cli import modes
+from matriarch.cli.commands.target import NO_DATABASE, database_url
+from matriarch.cli.options import Json, Name, Namespace, wants_json
+from matriarch.cli.terminal import usage
+from matriarch.cli.tree import App
+
+topology_app = App("Convert a database to multi-primary or sharded.")
+
+_MODE_OF_OPTION = {
+    "writers": "multi-primary",
+    **dict.fromkeys(("engine", "shards", "buckets", "table", "unenforced"), "sharded"),
+}
+
+
+@topology_app.command()
+def plan(
+    context: typer.Context,
+    mode: Annotated[str, typer.Option("--mode", help="multi-primary or sharded.")],
+    name: Name = None,
+    url: Annotated[
+        str | None, typer.Option("--url", help="postgresql://…, instead of NAME. Defaults to DATABASE_URL.")
+    ] = None,
+    new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster. Defaults to NAME-MODE.")] = None,
+    backup: Annotated[str | None, typer.Option("--from", help="Convert this Backup instead of a new one.")] = None,
+    writers: Annotated[int, typer.Option("--writers", min=2, max=3, help="Number of writers.")] = 2,
+    engine: Annotated[
+        str | None, typer.Option("--engine", help="citus or fdw. Defaults to citus if the server has it.")
+    ] = None,
+    shards: Annotated[int, typer.Option("--shards", min=1, max=32, help="Number of shards.")] = 2,
+    buckets: Annotated[int, typer.Option("--buckets", min=1, max=128, help="The most shards, for good.")] = 12,
+    table: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--table", help="Shard TABLE=COLUMN or SCHEMA.TABLE=COLUMN. Repeat it, or omit it for a proposal."
+        ),
+    ] = None,
+    unenforced: Annotated[
+        bool, typer.Option("--unenforced", help="Accept that some keys are not enforced across shards.")
+    ] = False,
+    image: Annotated[str | None, typer.Option("--image", help="Image of the new cluster, as for Citus.")] = None,
+    namespace: Namespace = None,
+    output: Json = "text",
+) -> None:
+    """Print the manifests that convert a database, and all obstacles. Nothing is changed.
+
+    Exits with 1 if there are obstacles.
+    """
+    from matriarch.cli.conversion import command
+    from matriarch.cli.conversion.survey import PlanOptions, parse_engine, parse_tables
+
+    as_json, url = wants_json(output), database_url(name, url, namespace)
+    if mode not in ("multi-primary", "sharded"):
+        usage(f"--mode must be multi-primary or sharded, not {mode}.")
+    modes.refuse(context, {k: f"--{k} requires --mode {v}." for k, v in _MODE_OF_OPTION.items() if v != mode})
+    if shards > buckets:
+        usage("--shards must not exceed --buckets, because every shard needs a bucket.")
+    options = PlanOptions(
+        mode=mode,
+        count=shards if mode == "sharded" else writers,
+        engine=parse_engine(engine),
+        buckets=buckets,
+        tables=parse_tables(table or ()),
+        unenforced=unenforced,
+        image=image,
+        target=new,
+        backup=backup,
+    )
+    if name is not None:
+        command.plan_cluster(name, namespace, options, as_json=as_json)
+    elif modes.is_sqlite(url):
+        usage("Only PostgreSQL can be converted. Use `matriarch move` first.")
+    else:
+        command.plan_url(url or usage(NO_DATABASE), options, as_json=as_json)

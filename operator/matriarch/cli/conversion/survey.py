@@ -1,0 +1,112 @@
+"""Read what a conversion needs to know about the source database."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import cast
+
+from matriarch.cli.terminal import usage
+from matriarch.common.sessions import Connection
+from matriarch.jobs.topology_spec import EngineName, Table, Topology
+from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
+from matriarch.topology.conversion.shard_keys import read_proposal
+
+_DATABASE = """
+SELECT datname, pg_catalog.pg_get_userbyid(datdba) AS owner, pg_catalog.pg_database_size(oid) AS size,
+       pg_catalog.pg_encoding_to_char(encoding) AS encoding, datcollate,
+       pg_catalog.to_json(d) ->> 'datlocprovider' AS provider,
+       coalesce(pg_catalog.to_json(d) ->> 'datlocale', pg_catalog.to_json(d) ->> 'daticulocale') AS locale
+  FROM pg_catalog.pg_database d WHERE datname = pg_catalog.current_database()
+"""
+_ENGINE_NOTES = {
+    "pglogical": "Give the application the key home-uri of the new Secret. Only the home writer may change tables with "
+    "a second unique key, and only a Migration may change the schema. See docs/home-writer.md.",
+    "fdw": "With fdw, a transaction writes to one shard, and some statements fail. The application's queries were not "
+    "checked: read docs/sharding.md, and test it on a converted copy.",
+    "citus": "The application's queries were not checked: read docs/citus.md, and test it on a converted copy.",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlanOptions:
+    mode: str
+    count: int = 2  # of writers or shards
+    engine: EngineName | None = None
+    buckets: int = 12
+    tables: tuple[Table, ...] = ()
+    unenforced: bool = False
+    image: str | None = None
+    target: str | None = None
+    backup: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Survey:
+    topology: Topology
+    version: str
+    size_bytes: int
+    locale: dict[str, str]  # fields of `spec.bootstrap`
+    obstacles: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+def parse_engine(text: str | None) -> EngineName | None:
+    if text not in (None, "citus", "fdw"):
+        usage(f"--engine must be citus or fdw, not {text}.")
+    return cast("EngineName | None", text)
+
+
+def parse_tables(entries: Sequence[str]) -> tuple[Table, ...]:
+    tables: dict[tuple[str, str], Table] = {}
+    for entry in entries:
+        qualified, _, key = entry.rpartition("=")
+        schema, name = qualified.split(".", 1) if "." in qualified else ("public", qualified)
+        if not (schema and name and key):
+            usage(f"--table must be TABLE=COLUMN or SCHEMA.TABLE=COLUMN, not {entry}.")
+        if (schema, name) in tables:
+            usage(f"--table names {qualified} twice. A table has one shard key.")
+        tables[schema, name] = Table(schema=schema, name=name, key=key)
+    return tuple(tables.values())
+
+
+async def survey_database(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
+    (database,) = await session.fetch(_DATABASE)
+    available, is_sharded = await default_engine(session, options.mode), options.mode == "sharded"
+    topology = Topology(
+        engine=options.engine or available,
+        database=database["datname"],
+        owner=database["owner"],
+        members=(),
+        tables=(options.tables or await read_proposal(session, options.buckets)) if is_sharded else (),
+        buckets=options.buckets,
+        home_writer=None if is_sharded else "w1",
+    )
+    found, notes = await read_obstacles(session, topology, whole_server=whole_server), [_ENGINE_NOTES[topology.engine]]
+    if options.unenforced:
+        accepted = {obstacle.unenforced for obstacle in found}
+        notes += [f"Accepted by --unenforced: {obstacle.message}" for obstacle in found if obstacle.unenforced]
+        tables = (replace(table, unenforced=(table.schema, table.name) in accepted) for table in topology.tables)
+        topology = replace(topology, tables=tuple(tables))
+        found = await read_obstacles(session, topology, whole_server=whole_server)
+    obstacles = [each.message + (" (--unenforced sets that.)" if each.unenforced else "") for each in found]
+    if is_sharded and not topology.tables:
+        obstacles.append("No table has a key to shard by. Name the tables with --table TABLE=COLUMN.")
+    elif is_sharded and not options.tables:
+        root = topology.tables[0]
+        notes.append(f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them.")
+    if topology.engine == "citus" and available != "citus" and options.image is None:
+        obstacles.append("The source has no Citus. Name an image that has it with --image; see docs/citus.md.")
+    locale = {"encoding": database["encoding"]} if database["encoding"] != "UTF8" else {}
+    if database["provider"] == "i":
+        locale |= {"localeProvider": "icu", "locale": database["locale"]}
+    elif database["provider"] != "b":
+        locale |= {"localeProvider": "libc", "locale": database["datcollate"]}
+    return Survey(
+        topology=topology,
+        version=str(session.get_server_version().major),
+        size_bytes=database["size"],
+        locale=locale,
+        obstacles=tuple(obstacles),
+        notes=tuple(notes),
+    )

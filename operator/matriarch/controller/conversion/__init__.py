@@ -1,0 +1,1 @@
+"""Create a multi-primary or sharded cluster from the backup of an ordinary one."""

@@ -1,0 +1,82 @@
+"""Propose which tables to shard, and by which columns.
+
+Rows that reference one parent row, such as a tenant, belong on its shard. The proposal is the largest such family.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from matriarch.common.sessions import Connection
+from matriarch.jobs.topology_spec import Table
+
+TableName: TypeAlias = tuple[str, str]  # schema and table
+ColumnName: TypeAlias = tuple[TableName, str]
+
+_TABLES = """
+SELECT nspname, relname, pg_catalog.pg_relation_size(c.oid),
+       greatest(reltuples::bigint, pg_catalog.pg_stat_get_live_tuples(c.oid)),
+       (SELECT attname FROM pg_catalog.pg_index
+          JOIN pg_catalog.pg_attribute ON (attrelid, attnum) = (indrelid, indkey[0])
+         WHERE indrelid = c.oid AND indisprimary)
+  FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
+ WHERE relkind = 'r' AND NOT relispartition AND nspname !~ '^(pg_|matriarch_|information_schema$)'
+   AND relname !~* 'migration|schema_history'
+   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
+"""
+# Of two columns that reference one table, the one in the primary key comes first.
+_REFERENCES = """
+WITH columns AS NOT MATERIALIZED (
+    SELECT attrelid, attnum, attnotnull, atttypid, ROW(ROW(nspname, relname), attname) AS name
+      FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_class c ON c.oid = attrelid
+      JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace)
+SELECT child.name, parent.name
+  FROM pg_catalog.pg_constraint, unnest(conkey, confkey) AS pair(own, other), columns child, columns parent
+ WHERE contype = 'f' AND (child.attrelid, child.attnum, parent.attrelid, parent.attnum)
+                       = (conrelid, own, confrelid, other)
+   AND child.attnotnull AND child.atttypid = parent.atttypid
+ ORDER BY EXISTS (SELECT FROM pg_catalog.pg_index
+                   WHERE indrelid = conrelid AND indisprimary AND own = ANY (indkey)) DESC, own
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class TableSize:
+    size_bytes: int
+    rows: int
+    first_key_column: str | None
+
+
+async def read_proposal(session: Connection, buckets: int) -> tuple[Table, ...]:
+    tables = {(row[0], row[1]): TableSize(*row[2:]) for row in await session.fetch(_TABLES)}
+    return propose_tables(tables, [(row[0], row[1]) for row in await session.fetch(_REFERENCES)], buckets)
+
+
+def propose_tables(
+    tables: Mapping[TableName, TableSize], references: Sequence[tuple[ColumnName, ColumnName]], buckets: int
+) -> tuple[Table, ...]:
+    """Return the best family, with its root first. `references` pairs each child column with its parent. Pure."""
+    children: dict[ColumnName, list[ColumnName]] = {}
+    for child, parent in references:
+        if child[0] in tables and parent[0] in tables and child != parent:
+            children.setdefault(parent, []).append(child)
+    keys = {(name, table.first_key_column) for name, table in tables.items() if table.first_key_column}
+    roots = (keys | children.keys()) - {child for each in children.values() for child in each}
+
+    def family(root: ColumnName) -> list[ColumnName]:
+        found, seen = [root], {root[0]}
+        for parent in found:  # The list grows meanwhile.
+            for child in children.get(parent, ()):
+                if child[0] not in seen:
+                    seen.add(child[0])
+                    found.append(child)
+        return found
+
+    def merit(columns: list[ColumnName]) -> tuple[bool, int, int]:
+        fills_buckets = tables[columns[0][0]].rows >= buckets  # unlike a list of states or languages
+        return fills_buckets, sum(tables[name].size_bytes for name, _ in columns), len(columns)
+
+    best = max(map(family, sorted(roots)), key=merit, default=[])
+    return tuple(Table(schema=schema, name=name, key=key) for (schema, name), key in best)
