@@ -28,6 +28,7 @@ from matriarch.cli.commands.backups.keys import keys_app
 from matriarch.cli.commands.diagnostics import audit, doctor, forecast, insights, inspect, logs, report
 from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.commands.site import site_app
+from matriarch.cli.commands.topology import topology_app
 from matriarch.cli.commands.writers import writers_app
 from matriarch.cli.terminal import fail, usage
 from matriarch.cli.tree import App
@@ -104,6 +105,7 @@ app.add_section("Work with schema and data", {
     "move": move.move,
     "maintain": maintain.maintain,
     "migrate": migrate_app,
+    "topology": topology_app,
 })  # fmt: skip
 app.add_section("Switch over and recover", {
     "switchover": cluster.switchover,

@@ -16,6 +16,7 @@ from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
+from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import Retention
 
@@ -207,6 +208,14 @@ KINDS = (
         label="maintain",
         store=None,
         certificate="superuser",
+    ),
+    JobKind(
+        task="convert",
+        payload=ConvertTask,
+        handler="matriarch.topology.conversion.job_handlers:run_conversion",
+        entry_point="matriarch.backup.job",
+        label="convert",
+        store=None,
     ),
     JobKind(
         task="compare",

@@ -37,6 +37,7 @@ from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
+from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
@@ -46,7 +47,7 @@ KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
     "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare",
-    "upgrade", "predecessor",
+    "upgrade", "predecessor", "convert",
 ]  # fmt: skip
 
 
@@ -212,6 +213,7 @@ class JobSpec:
     drill: DrillTask | None = None
     tend: MaintenanceTask | None = None
     compare: CompareTask | None = field(default=None, metadata=LEFT_OUT)
+    convert: ConvertTask | None = field(default=None, metadata=LEFT_OUT)
     migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
     rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
     maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)
