@@ -79,6 +79,10 @@ class PrismaShop:
         """Order with the PostgreSQL setting `app.user_id`, and return all orders that row security shows that user."""
         return list(self._run("orderAs", user))
 
+    def traffic(self, rounds: int) -> None:
+        """Send a mix of reads and writes to a database that shop/grow.sql has filled."""
+        self._run("traffic", rounds)
+
     def dumpdata(self) -> dict[str, list[dict[str, Any]]]:
         """Return all rows by model, as the client reads them."""
         return dict(self._run("dumpdata"))

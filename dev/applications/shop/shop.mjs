@@ -1,4 +1,5 @@
-// The shop's commands: `populate SEED USERS`, `use`, `orderAs USER` and `dumpdata`. Each prints JSON. See ../prisma_shop.py.
+// The shop's commands: `populate SEED USERS`, `use`, `orderAs USER`, `traffic ROUNDS` and `dumpdata`.
+// Each prints JSON. See ../prisma_shop.py.
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { Prisma, PrismaClient } from "./client/index.js";
@@ -99,6 +100,37 @@ function orderAs(db, userId) {
   });
 }
 
+// The requests of customers, the back office and periodic jobs, on the rows of grow.sql.
+async function traffic(db, rounds) {
+  for (let round = 1; round <= rounds; round++) {
+    const { id: userId } = await db.user.findUniqueOrThrow({ where: { email: email(round * 311) } });
+    const productId = round * 523;
+    await db.session.create({ data: { token: `round${round}`, userId, expiresAt: FUTURE } });
+    await db.session.findUnique({ where: { token: `round${round}` }, include: { user: true } });
+
+    const title = { contains: hash(String(round)).toString("hex").slice(0, 6), mode: "insensitive" };
+    await db.product.findMany({ where: { title }, orderBy: { price: "asc" }, take: 20 });
+    await db.product.findMany({ where: { tags: { some: { name: `tag${round}` } } }, orderBy: { price: "asc" }, take: 20 });
+    await db.product.findMany({ where: { attributes: { path: ["brand"], equals: `brand${round}` } } });
+    await db.product.findUnique({ where: { id: productId }, include: { tags: true } });
+    await db.orderItem.count({ where: { productId } });
+    await db.order.create({ data: { userId, items: { create: { productId } } } });
+    const include = { items: { include: { product: true } } };
+    await db.order.findMany({ where: { userId }, orderBy: { updatedAt: "desc" }, take: 10, include });
+    await db.user.count({ where: { referrerId: userId } });
+    await db.session.deleteMany({ where: { userId } });
+
+    await db.user.findMany({ where: { deletedAt: null }, orderBy: { createdAt: "desc" }, take: 25 });
+    await db.user.findMany({ where: { active: false } });
+    await db.order.groupBy({ by: ["status"], _count: true });
+
+    const next = await db.order.findFirstOrThrow({ where: { status: "OPEN" }, orderBy: { updatedAt: "asc" } });
+    await db.order.update({ where: { id: next.id }, data: { status: "PAID" } });
+    await db.session.deleteMany({ where: { expiresAt: { lt: new Date(Date.UTC(2025, 0, 1, 0, 15 * round)) } } });
+  }
+  return null;
+}
+
 async function dumpdata(db) {
   const byId = { orderBy: { id: "asc" } };
   // The client reads both JSON's null and SQL's NULL as null. Only a filter distinguishes them.
@@ -123,7 +155,7 @@ const [command, ...numbers] = process.argv.slice(2);
 const transactionOptions = { maxWait: 60_000, timeout: 60_000 }; // for busy machines
 const db = new PrismaClient({ adapter: await adapter(process.env.DATABASE_URL), transactionOptions });
 try {
-  console.log(JSON.stringify(await { populate, use, orderAs, dumpdata }[command](db, ...numbers.map(Number)), encode));
+  console.log(JSON.stringify(await { populate, use, orderAs, traffic, dumpdata }[command](db, ...numbers.map(Number)), encode));
 } catch (error) {
   console.error(error.message); // Node.js would print a line of the minified client.
   process.exitCode = 1;
