@@ -16,10 +16,10 @@ from dataclasses import fields
 import kopf
 
 from matriarch.common.errors import Unavailable
+from matriarch.common.x509 import relax_x509_checks
 from matriarch.controller.env import Env
 from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.settings import Settings
-from matriarch.kube.config import relax_x509_checks
 from matriarch.kube.errors import ApiError
 from matriarch.kube.kinds import GROUP, KINDS, VERSION
 

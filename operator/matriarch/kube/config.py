@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from matriarch.common.errors import Refused
+from matriarch.common.x509 import relax_x509_checks
 
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _TOKEN_AGE = 60.0  # seconds; any short time works, because the kubelet rotates the token long before it expires
@@ -81,16 +82,6 @@ def connection(kubeconfig: str | Path | None = None, context: str | None = None)
         return _in_cluster()
     paths = [Path(path).expanduser() for path in listed or ["~/.kube/config"]]
     return _from_kubeconfig(paths, context)
-
-
-def relax_x509_checks(tls: ssl.SSLContext) -> ssl.SSLContext:
-    """Turn off strict X.509 checks, which Python enables by default from 3.13.
-
-    Amazon EKS certificates have no Authority Key Identifier, and fail those checks. The issuer, host name and validity
-    dates are still verified, as in kubectl.
-    """
-    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return tls
 
 
 def _in_cluster() -> Connection:

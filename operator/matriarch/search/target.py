@@ -14,6 +14,7 @@ from typing import Any
 import aiohttp
 
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.x509 import relax_x509_checks
 
 TIMEOUT = aiohttp.ClientTimeout(total=60, connect=5)
 
@@ -77,7 +78,8 @@ def authorization(folder: Path) -> dict[str, str]:
 async def open_target(url: str, folder: Path) -> AsyncIterator[Target]:
     """Use the files that are in `folder` now, so that a changed Secret needs no restart."""
     ca = folder / "target-ca" / "ca.crt"
-    connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=ca if ca.exists() else None))
+    tls = relax_x509_checks(ssl.create_default_context(cafile=ca if ca.exists() else None))
+    connector = aiohttp.TCPConnector(ssl=tls)
     headers = authorization(folder / "credentials")
     async with aiohttp.ClientSession(connector=connector, headers=headers, timeout=TIMEOUT) as session:
         yield Target(session, url)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SUPERUSER_FOLDER
 from matriarch.common.sessions import Connection, open_session
+from matriarch.common.x509 import relax_x509_checks
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.topology.engine import Members
 
@@ -16,7 +17,7 @@ def mounted_members(topology: Topology) -> Members:
     """Read `<cluster>-superuser` from SUPERUSER_FOLDER and `<cluster>-app` from CREDENTIALS_FOLDER."""
     superuser = Path(SUPERUSER_FOLDER, "password").read_text().strip()
     owner = Path(CREDENTIALS_FOLDER, "password").read_text().strip()
-    tls = ssl.create_default_context(cafile=Path(SUPERUSER_FOLDER, "ca.crt"))
+    tls = relax_x509_checks(ssl.create_default_context(cafile=Path(SUPERUSER_FOLDER, "ca.crt")))
 
     def connect(member: Member, *, as_owner: bool = False) -> AbstractAsyncContextManager[Connection]:
         user, password = (topology.owner, owner) if as_owner else ("postgres", superuser)

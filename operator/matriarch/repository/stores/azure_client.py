@@ -17,13 +17,13 @@ from azure.core.credentials import AzureNamedKeyCredential, AzureSasCredential, 
 from azure.core.pipeline.transport import RequestsTransport
 from azure.storage.blob import ContainerClient
 from requests import Session
-from requests.adapters import HTTPAdapter
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import AzureStore
 from matriarch.repository.stores.azure_credentials import ENDPOINT, VARIABLES, account_url, find_credential
 from matriarch.repository.stores.azure_errors import redact
+from matriarch.repository.stores.http_adapter import StoreAdapter
 
 API_VERSION = "2026-02-06"  # pinned, because a new library can be ahead of some regions
 CONNECT_TIMEOUT = 20.0  # seconds; this also applies while a request is being sent
@@ -40,7 +40,7 @@ def make_client(spec: AzureStore, connections: int, where: str) -> ContainerClie
     _protect_logs()
     session = Session()
     for scheme in ("http://", "https://"):
-        session.mount(scheme, HTTPAdapter(pool_connections=2, pool_maxsize=connections))
+        session.mount(scheme, StoreAdapter(connections))
     ca = Path(spec.credentials) / "ca.crt"
     transport = RequestsTransport(
         session=session,

@@ -17,12 +17,12 @@ from google.auth.exceptions import MalformedError
 from google.auth.transport.requests import AuthorizedSession
 from google.cloud import storage
 from google.oauth2 import service_account
-from requests.adapters import HTTPAdapter
 
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import GcsStore
 from matriarch.repository.stores.gcs_errors import explain
+from matriarch.repository.stores.http_adapter import StoreAdapter
 
 KEY_FILE = "key.json"
 SCOPE = "https://www.googleapis.com/auth/devstorage.read_write"
@@ -49,7 +49,7 @@ def make_client(spec: GcsStore, url: str, connections: int, where: str) -> Any:
         credentials = _credentials(spec, url, where)
         session = _Session(credentials)
         for scheme in ("http://", "https://"):
-            session.mount(scheme, HTTPAdapter(pool_connections=2, pool_maxsize=connections))
+            session.mount(scheme, StoreAdapter(connections))
         ca = Path(spec.credentials) / "ca.crt"
         if spec.credentials and ca.exists():
             session.ca = str(ca)
