@@ -61,7 +61,8 @@ class SearchTarget(Model):
     credentials: TargetCredentials | None = None
     ca: TargetCa | None = None
     mappings: JsonObject | None = None
-    """The `mappings` with which the index is created. They are not applied to an existing index."""
+    """The `mappings` with which the index is created. They are not applied to an existing index. Other columns get
+    mappings from their types."""
     settings: JsonObject | None = None
     """The `settings` with which the index is created. They are not applied to an existing index."""
 
@@ -147,7 +148,7 @@ class SearchIndexStatus(Status):
     retained_wal_bytes: Int64 | None = None
     """The WAL that the slot retains, rounded down to whole MiB."""
     rejected_documents: Int64 | None = None
-    """Rows that are missing from the index because their documents were rejected. The count stops at 1000."""
+    """Rows that are missing or outdated because their documents were rejected. The count stops at 1000."""
 
 
 class SearchIndex(Resource):

@@ -52,3 +52,4 @@ class Report:
     copied_rows: int | None = None  # None unless a copy is running
     estimated_rows: int | None = None
     rejected: int | None = None
+    lossy_fields: str | None = None  # a description; empty if there are none, and None if that is not known yet

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import re
 import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
@@ -18,6 +17,8 @@ from typing import Any
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.search.config import Config
+from matriarch.search.mappings import Fields, Json, lossy_fields, mapped_types, missing_mappings
+from matriarch.search.rejections import Rejection, classify
 from matriarch.search.rows import BATCH_ROWS, Document
 from matriarch.search.target import Target, error_type
 
@@ -42,12 +43,17 @@ class State:
     last_key: tuple[str, ...] = ()  # how far the copy has come
     rejected: tuple[str, ...] = ()  # document IDs
     more_rejected: bool = False
+    outdated: tuple[str, ...] = ()  # the IDs of rows that the index cannot take; their older documents stay
+    predefined: tuple[str, ...] = ()  # the fields that the user or an index template mapped before the first write
 
 
 class Index:
     def __init__(self, target: Target, config: Config) -> None:
         self.state = State(config.source.resource)
         self.version = 0
+        self.lossy: dict[str, str] = {}  # a description by field
+        self._fields: Fields = {}
+        self._mappings: Json = {}
         self._target, self._config, self._path = target, config, f"/{config.index}"
         # Writes require this alias. A write to the name of a deleted index would create it without its mappings.
         self._alias = f"{config.index}-matriarch"
@@ -61,13 +67,14 @@ class Index:
                 cause = str(response["error"].get("reason"))[:500] if error_type(response) else "HTTP 400"
                 message = f"Cannot create the index: {cause}. Check target.mappings and target.settings."
                 raise Refused(message, reason="TargetRefused")
+            await self._load()
         elif stored is None:
             await self._target.request("POST", f"{self._path}/_refresh")
             if (await self._target.request("GET", f"{self._path}/_count"))[1]["count"]:
                 raise self._taken("already has documents, which a copy would delete")
         elif stored.owner != self.state.owner:
             raise self._taken(f"belongs to SearchIndex {stored.owner}")
-        self.state = stored or self.state
+        self.state = stored or State(self.state.owner, predefined=tuple(mapped_types(self._mappings)))
         # The engine ignores `require_alias` for deletions, which can therefore leave an empty index with this name.
         if self._alias in (await self._target.request("GET", f"/{self._alias}/_alias", allow={404}))[1]:
             if (await self._target.request("GET", f"/{self._alias}/_count"))[1]["count"]:
@@ -81,6 +88,18 @@ class Index:
         self.state.session = max(self.state.session + 1, int(time.time()))
         self.version = self.state.session << _SESSION_BITS
         await self.save()
+
+    async def map_columns(self, fields: Fields) -> None:
+        """Add mappings for the columns that have none. Call this after `claim`, and before the first write."""
+        self._fields = fields
+        _, settings = await self._target.request("GET", f"{self._path}/_settings?flat_settings=true", allow={403})
+        values = settings.get(self._config.index, {}).get("settings", {})
+        has_pipeline = any(values.get(f"index.{kind}_pipeline", "_none") != "_none" for kind in ("default", "final"))
+        # A pipeline can change a value's type, and a wide table may fit the limit of fields only without its NULLs.
+        for on_first_value, allow in ((has_pipeline, {400}), (True, set())):
+            body = missing_mappings(fields, self._mappings, on_first_value=on_first_value)
+            if not body or (await self._target.request("PUT", f"/{self._alias}/_mapping", body, allow=allow))[0] != 400:
+                return
 
     async def save(self) -> None:
         body = {"_meta": {"matriarch": to_document(self.state)}}
@@ -98,10 +117,12 @@ class Index:
             await self._target.request("DELETE", self._path, allow={404})
 
     async def write(self, documents: Sequence[Document]) -> None:
-        """Index or delete the documents, and record the rejected ones. Their older versions are deleted."""
+        """Index or delete the documents, and record the rejected ones. An invalid row loses its older document."""
         self.version += 1
         invalid = {d.id: "invalid ID" for d in documents if not 0 < len(d.id.encode()) <= _LONGEST_ID}
-        rejected = await self._bulk([d for d in documents if d.id not in invalid], self.version)
+        failed = await self._bulk([d for d in documents if d.id not in invalid], self.version)
+        await self._record_outdated(documents, {each: r.cause for each, r in failed.items() if r.keeps_document})
+        rejected = {each: r.cause for each, r in failed.items() if not r.keeps_document}
         await self._bulk([Document(each, None) for each in rejected], self.version)
         rejected |= {d.id: "too large" for d in documents if d.is_too_large}
         rejected |= {d.id: invalid[d.id] for d in documents if d.id in invalid and d.body}
@@ -112,6 +133,21 @@ class Index:
         if listed != set(self.state.rejected) and not self.state.more_rejected:
             self.state.rejected = tuple(sorted(listed)[:MOST_REJECTED])
             self.state.more_rejected = len(listed) > MOST_REJECTED
+            await self.save()
+
+    async def _record_outdated(self, documents: Sequence[Document], causes: dict[str, str]) -> None:
+        before = set(self.state.outdated)
+        outdated = before - {d.id for d in documents} | causes.keys()
+        if len(outdated) > MOST_REJECTED:
+            raise Refused(
+                f"The index cannot take over {MOST_REJECTED} rows: {next(iter(causes.values()))}. Correct its limits, "
+                "or rebuild it with another target.index. Its documents are kept, and the writes are retried.",
+                reason="TargetRefused",
+            )
+        for each in sorted(outdated - before)[:10]:
+            log.warning("the index cannot take document %r, which is retried: %s", each, causes[each])
+        if outdated != before:
+            self.state.outdated = tuple(sorted(outdated))
             await self.save()
 
     async def delete_older(self, version: int) -> AsyncIterator[None]:
@@ -126,14 +162,16 @@ class Index:
             if not page["hits"]["hits"]:
                 await self._target.request("DELETE", "/_search/scroll", scroll, allow={403, 404})
                 return
-            old = [Document(hit["_id"], None) for hit in page["hits"]["hits"] if hit["_version"] < version]
-            await self._bulk(old, version, skip_newer=True)
+            old = {hit["_id"] for hit in page["hits"]["hits"] if hit["_version"] < version} - set(self.state.outdated)
+            await self._bulk([Document(each, None) for each in old], version, skip_newer=True)
             yield
             _, page = await self._target.request("POST", "/_search/scroll", {**scroll, "scroll": "5m"})
 
-    async def _bulk(self, documents: Sequence[Document], version: int, *, skip_newer: bool = False) -> dict[str, str]:
-        """Return the causes of rejections by ID. Raises Unavailable unless every other document is acknowledged."""
-        rejected: dict[str, str] = {}
+    async def _bulk(
+        self, documents: Sequence[Document], version: int, *, skip_newer: bool = False
+    ) -> dict[str, Rejection]:
+        """Return the rejections by ID. Raises Unavailable or Refused unless every other document is acknowledged."""
+        rejected: dict[str, Rejection] = {}
         for pause in _RETRY_PAUSES:
             if not documents:
                 return rejected
@@ -141,13 +179,13 @@ class Index:
             path = f"/{self._alias}/_bulk?require_alias=true"
             status, response = await self._target.request("POST", path, body, allow={413, *_BUSY})
             if status == 413 and len(documents) == 1:
-                return rejected | {documents[0].id: "too large"}
+                return rejected | {documents[0].id: Rejection("too large for the target", keeps_document=True)}
             if status == 413:
                 for half in (documents[::2], documents[1::2]):
                     rejected |= await self._bulk(half, version, skip_newer=skip_newer)
                 return rejected
             if status not in _BUSY:
-                documents = _sort_results(documents, response["items"], rejected, skip_newer=skip_newer)
+                documents = _sort_results(documents, response["items"], rejected, self.lossy, skip_newer=skip_newer)
             if not documents:
                 return rejected
             await asyncio.sleep(pause)
@@ -155,14 +193,16 @@ class Index:
         raise Unavailable(message, reason="TargetUnavailable")
 
     async def _load(self) -> tuple[bool, State | None]:
-        """Return whether the index exists, and its state if it has one."""
+        """Return whether the index exists, and its state if it has one. Also refresh `lossy`."""
         status, response = await self._target.request("GET", f"{self._path}/_mapping", allow={404})
         if status == 404 and error_type(response) == "index_not_found_exception":
             return False, None
         if self._config.index not in response:
             message = f"{self._config.url} has no ordinary index {self._config.index}. Check target.url, and that "
             raise Refused(f"{message}target.index is not an alias or a data stream.", reason="TargetRefused")
-        stored = response[self._config.index]["mappings"].get("_meta", {}).get("matriarch")
+        self._mappings, spec = response[self._config.index]["mappings"], self._config.index_definition
+        self.lossy = lossy_fields(self._fields, self._mappings, spec.get("mappings", {}), self.state.predefined)
+        stored = self._mappings.get("_meta", {}).get("matriarch")
         return True, stored and from_document(State, stored)
 
     def _taken(self, cause: str) -> Refused:
@@ -177,9 +217,14 @@ def _action(document: Document, version: int) -> bytes:
 
 
 def _sort_results(
-    documents: Sequence[Document], items: list[dict[str, Any]], rejected: dict[str, str], *, skip_newer: bool
+    documents: Sequence[Document],
+    items: list[dict[str, Any]],
+    rejected: dict[str, Rejection],
+    lossy: dict[str, str],
+    *,
+    skip_newer: bool,
 ) -> list[Document]:
-    """Add rejections to `rejected`, and return the documents to retry. Raises Unavailable for other errors."""
+    """Add rejections to `rejected`, and return the documents to retry. Raises for other errors."""
     busy = []
     for document, item in zip(documents, items, strict=True):
         (result,) = item.values()
@@ -189,8 +234,7 @@ def _sort_results(
         if status in _BUSY:
             busy.append(document)
         elif status == 400 and document.body is not None and kind != "index_closed_exception":
-            field = re.search(r"field \[([^\]]{1,100})\]", str(result["error"].get("reason")))
-            rejected[document.id] = f"{kind} in field {field[1]}" if field else kind
+            rejected[document.id] = classify(result, lossy)
         else:
             raise Unavailable(f"A write to the index failed with HTTP {status} {kind}.", reason="TargetUnavailable")
     return busy

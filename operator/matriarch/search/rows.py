@@ -43,6 +43,11 @@ def document_id(key: Key) -> str:
     return key[0] if len(key) == 1 else json.dumps(key, separators=(",", ":"), ensure_ascii=False)
 
 
+def key_of(document: str, columns: int) -> Key:
+    """The inverse of `document_id`."""
+    return (document,) if columns == 1 else tuple(json.loads(document))
+
+
 class Rows:
     def __init__(self, connection: Connection, source: Source, table: Table) -> None:
         self._connection = connection

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.sessions import Connection
 from matriarch.search.config import Source
+from matriarch.search.mappings import Fields, field_type
 
 # pg_partition_tree() would lock the partitions, and so wait for a migration.
 _TABLE = """
@@ -45,6 +46,22 @@ SELECT ARRAY(SELECT attname::text FROM attributes ORDER BY attnum) AS columns,
        (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
          WHERE pubname = $3 AND prrelid = root.oid) AS membership
   FROM root
+"""
+# Resolves domains and arrays to the type that decides how `to_json` writes a value.
+_BASE_TYPES = """
+WITH RECURSIVE types(name, type, modifier, depth) AS (
+    SELECT attname, atttypid, atttypmod, 0
+      FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
+     WHERE nspname = $1 AND relname = $2 AND attname = ANY($3)
+    UNION ALL
+    SELECT name, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, greatest(modifier, typtypmod), depth + 1
+      FROM types JOIN pg_type t ON t.oid = type WHERE typtype = 'd' OR typsubscript = 'array_subscript_handler'::regproc
+)
+SELECT DISTINCT ON (name) name, modifier,
+       CASE WHEN typtype = 'c' OR t.oid IN (SELECT castsource FROM pg_cast WHERE casttarget = 'json'::regtype
+                                               AND castmethod = 'f' AND castsource >= 16384) THEN 'json'
+            WHEN typnamespace = 'pg_catalog'::regnamespace THEN typname ELSE 'text' END
+  FROM types JOIN pg_type t ON t.oid = type ORDER BY name, depth DESC
 """
 
 
@@ -92,3 +109,8 @@ async def read_table(connection: Connection, source: Source) -> Table:
     shape = [(column, types[column]) for column in (*row["key"], *columns)], row["storage"], row["membership"]
     fingerprint = hashlib.sha256(repr(shape).encode()).hexdigest()[:16]
     return Table(columns, tuple(row["key"]), row["membership"] is not None, row["estimated_rows"], fingerprint)
+
+
+async def read_fields(connection: Connection, source: Source, table: Table) -> Fields:
+    rows = await connection.fetch(_BASE_TYPES, source.schema, source.table, table.columns)
+    return {column: field_type(type_name, modifier) for column, modifier, type_name in rows}

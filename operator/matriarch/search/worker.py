@@ -24,14 +24,15 @@ from matriarch.search.config import COPYING, DELETED, STARTING, STREAMING, Confi
 from matriarch.search.index import Index, State
 from matriarch.search.pgoutput import Key, UnusableSlot
 from matriarch.search.publication import read_slot
-from matriarch.search.rows import QUERY_TIMEOUT, TEXT_FORMAT, Rows
+from matriarch.search.rows import QUERY_TIMEOUT, TEXT_FORMAT, Rows, key_of
 from matriarch.search.stream import Stream, open_stream
-from matriarch.search.table import Table, read_table
+from matriarch.search.table import Table, read_fields, read_table
 from matriarch.search.target import open_target
 
 BATCH_DELAY = 0.2  # seconds for which changes are collected
 CHECK_INTERVAL = 1.0
 CHECKPOINT_INTERVAL = 10.0
+RETRY_INTERVAL = 10.0  # for rows that the index could not take
 LONGEST_PAUSE = 5.0
 SLOT_TIMEOUT = 600.0
 
@@ -73,7 +74,9 @@ class Worker:
     def _fail(self, reason: str, message: str, *, stalled: bool = False) -> None:
         if message != self.report.message:
             log.warning("%s", message)
-        self.report = Report(reason, message, stalled, rejected=self.report.rejected)
+        self.report = Report(
+            reason, message, stalled, rejected=self.report.rejected, lossy_fields=self.report.lossy_fields
+        )
 
     async def _delete(self) -> None:
         async with open_target(self._config.url, self._folder) as target:
@@ -97,6 +100,7 @@ class Worker:
                     await connection.execute(";".join(f"SET {name} = {literal(v)}" for name, v in settings.items()))
                     table = await read_table(connection, source)
                     await self._start(connection, stream, index, table)
+                    await index.map_columns(await read_fields(connection, source, table))
                 session = Session(self, config, connection, stream, index, table)
                 tasks = [asyncio.create_task(part) for part in (session.run(), stream.receive(), stream.keep_alive())]
                 try:
@@ -121,7 +125,7 @@ class Worker:
         if slot is not None:
             await stream.drop_slot()
         # Saved before the slot exists, so that a crash cannot pair the new slot with the old state.
-        index.state = State(index.state.owner, index.state.session)
+        index.state = State(index.state.owner, index.state.session, predefined=index.state.predefined)
         await index.save()
         self._needs_copy = False
         self.report = Report("WaitingForTransactions", "Creating the slot, which waits for running write transactions.")
@@ -150,12 +154,15 @@ class Session:
         self._has_caught_up = False
 
     async def run(self) -> None:
-        copy, next_check = self._copy(), 0.0
+        copy, next_check, next_retry = self._copy(), 0.0, 0.0
         while True:
             if time.monotonic() >= next_check:
                 if not await self._is_current():
                     return
                 next_check = time.monotonic() + CHECK_INTERVAL
+            if time.monotonic() >= next_retry:
+                await self._synchronize([key_of(each, len(self._table.key)) for each in self._index.state.outdated])
+                next_retry = time.monotonic() + RETRY_INTERVAL
             changes = self._stream.take()
             await self._rows.wait_until_visible(changes.transactions)
             await self._synchronize(list(changes.keys))
@@ -206,7 +213,9 @@ class Session:
             self._unconfirmed.popleft()
             self._has_caught_up = True
         state = self._index.state
-        report = Report(STREAMING, "The index follows the table.", rejected=len(state.rejected))
+        report = Report(STREAMING, "The index follows the table.", rejected=len({*state.rejected, *state.outdated}))
+        lossy = sorted(set(self._index.lossy.values()))
+        report.lossy_fields = ", ".join(lossy[:10]) + (f", and {len(lossy) - 10} more" if lossy[10:] else "")
         if state.copy_version:
             report.reason, report.message = COPYING, "Copying the table. See status.progress."
             report.copied_rows, report.estimated_rows = state.copied_rows, self._table.estimated_rows

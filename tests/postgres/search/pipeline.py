@@ -23,6 +23,7 @@ from matriarch.common.documents import from_document, to_document
 from matriarch.common.sessions import SETTINGS
 from matriarch.search import publication
 from matriarch.search.config import Config, Report, Source
+from matriarch.search.mappings import mapped_types
 from tests.postgres.pgbox import Member
 
 ITEMS = """
@@ -130,6 +131,15 @@ class Pipeline:
         await self.worker.reaches("TargetUnavailable")
         await asyncio.to_thread(self.engine.start)
         await resumes()
+
+    def find(self, **query: Any) -> list[int]:
+        """Return the IDs of the documents that match a query."""
+        self.engine.request("POST", f"/{self.index}/_refresh")
+        hits = self.engine.request("POST", f"/{self.index}/_search", {"query": query})["hits"]["hits"]
+        return sorted(int(hit["_id"]) for hit in hits)
+
+    def types(self) -> dict[str, str]:
+        return mapped_types(self.engine.request("GET", f"/{self.index}/_mapping")[self.index]["mappings"])
 
     def copies(self) -> int:
         return self.log.read_text().count('"copying the table"')

@@ -10,29 +10,12 @@ import asyncpg
 import pytest
 from aiohttp import web
 
-from dev import opensearch
 from dev.ports import free_port
 from matriarch.search import publication
 from tests.postgres.pgbox import eventually
-from tests.postgres.search.pipeline import ITEMS, Pipeline, until
+from tests.postgres.search.pipeline import ITEMS, until
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
-
-
-@pytest.fixture(scope="module")
-def engine():
-    with opensearch.temporary() as server:
-        yield server
-
-
-@pytest.fixture
-async def pipeline(box, engine):
-    made = Pipeline(await box.primary(), engine)
-    yield made
-    made.close()
-    print(made.log.read_text()[-6000:])
-    engine.start()
-    engine.request("DELETE", f"/{made.index}?ignore_unavailable=true")
 
 
 async def test_no_document_is_missing_or_stale_after_a_kill_on_each_side(pipeline):

@@ -83,14 +83,14 @@ def failed(status, kind, reason=""):
 def test_results_are_sorted_without_the_content_of_documents():
     documents, rejected = [Document(name, b"{}") for name in "abc"], {}
     items = [{"delete": {"status": 404}}, failed(429, "busy"), failed(400, "parse", "field [size] has value 'secret'")]
-    assert _sort_results(documents, items, rejected, skip_newer=False) == [documents[1]]
+    assert _sort_results(documents, items, rejected, {}, skip_newer=False) == [documents[1]]
     assert rejected == {"c": "parse in field size"}
 
 
 @pytest.mark.parametrize("item", [failed(400, "index_closed_exception"), failed(403, "block"), failed(409, "conflict")])
 def test_a_failure_of_the_index_is_not_a_rejection(item):
     with pytest.raises(Unavailable):
-        _sort_results([Document("a", b"{}")], [item], {}, skip_newer=False)
+        _sort_results([Document("a", b"{}")], [item], {}, {}, skip_newer=False)
 
 
 def test_an_api_key_may_end_with_a_line_break(tmp_path):

@@ -34,6 +34,10 @@ def test_lag_and_warnings_last_until_the_index_is_current():
     assert found["status"]["progress"] == {"rows": 9}
     assert after(60, current, slot=SLOT) == (0, {"Ready"})
 
+    assert after(70, Report("Streaming", lossy_fields="a is long"), slot=SLOT)[1] == {"Ready", "LossyMapping"}
+    assert after(80, Report(), slot=SLOT)[1] == {"Reconciling", "LossyMapping"}
+    assert after(90, Report("Streaming", lossy_fields=""), slot=SLOT)[1] == {"Ready"}
+
 
 def test_only_an_unchanged_ready_index_stays_ready_during_hibernation():
     found, now = manifest("SearchIndex"), datetime(2026, 3, 1, tzinfo=UTC)

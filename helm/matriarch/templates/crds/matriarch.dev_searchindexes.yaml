@@ -187,6 +187,7 @@ spec:
                           type: string
                     mappings:
                       description: The `mappings` with which the index is created. They are not applied to an existing index.
+                        Other columns get mappings from their types.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     settings:
@@ -302,8 +303,8 @@ spec:
                   format: int64
                   type: integer
                 rejectedDocuments:
-                  description: Rows that are missing from the index because their documents were rejected. The count stops
-                    at 1000.
+                  description: Rows that are missing or outdated because their documents were rejected. The count stops at
+                    1000.
                   format: int64
                   type: integer
               default:

@@ -45,7 +45,7 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
         await env.kube.apply_status({"kind": "SearchIndex", "metadata": target, "status": status}, manager=MANAGER)
         before = {(each.type, each.reason) for each in index.status.conditions}
         for each in status["conditions"]:
-            is_warning = each["type"] in ("Stalled", "SlotDropped", "DocumentsRejected")
+            is_warning = each["type"] in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping")
             if is_warning and (each["type"], each["reason"]) not in before:
                 await env.recorder.record(found, each["reason"], each["message"], kind="Warning")
     return verdict
@@ -123,12 +123,24 @@ def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected
         message = f"The slot was dropped because {cause}. The index is outdated until a new copy has finished."
         found.append(Condition("SlotDropped", "True", reason, message))
     elif verdict.reason != STREAMING:
-        kept = (each for each in index.status.conditions if each.type == "SlotDropped")
-        found += [Condition(each.type, each.status, each.reason, each.message) for each in kept]
+        found += _previous(index, "SlotDropped")
+    if observed.report.lossy_fields is None:
+        found += _previous(index, "LossyMapping")
+    elif observed.report.lossy_fields:
+        message = (
+            f"Searches can miss rows, because {observed.report.lossy_fields}. To rebuild the index, set another "
+            f"target.index, or delete {index.spec.target.index} in the engine. To keep a type, put it in "
+            "target.mappings."
+        )
+        found.append(Condition("LossyMapping", "True", "FieldTypesDiffer", message))
     if rejected:
         message = (
-            f"{rejected} rows are missing from the index. `kubectl logs deployment/{search.name(index.metadata.name)}` "
+            f"{rejected} rows are missing or outdated. `kubectl logs deployment/{search.name(index.metadata.name)}` "
             f"shows their IDs and causes. Correct the rows, or the mapping and then set the annotation {RECOPY}."
         )
         found.append(Condition("DocumentsRejected", "True", "RowsLeftOut", message))
     return found
+
+
+def _previous(index: SearchIndex, kind: str) -> list[Condition]:
+    return [Condition(c.type, c.status, c.reason, c.message) for c in index.status.conditions if c.type == kind]
