@@ -23,6 +23,7 @@ import aiohttp
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.handshake import load_pair
+from matriarch.common.x509 import relax_x509_checks
 from matriarch.controller.agent_connection import AgentConnection
 from matriarch.resources import names
 
@@ -200,7 +201,7 @@ def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:
     mine = credentials.borrowed or pki.issue(
         credentials.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False
     )
-    context = ssl.create_default_context(cadata=credentials.bundle)
+    context = relax_x509_checks(ssl.create_default_context(cadata=credentials.bundle))
     load_pair(context, mine)
     return context
 
