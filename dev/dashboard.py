@@ -26,32 +26,41 @@ def get(cluster: Cluster, token: str, path: str, *, address: tuple[str, int] | N
 
     `address` is that of a port-forward. The default is the Service's own address, which only kubebox routes.
     """
+    status, document = request(cluster, token, path, address=address)
+    return document if status == 200 else None
+
+
+def request(
+    cluster: Cluster, token: str, path: str, body: Object | None = None, *, address: tuple[str, int] | None = None
+) -> tuple[int, Object]:
+    """Return the status and the document of a GET or, with `body`, of a POST."""
     authority = cluster.kubectl.need("configmap", f"{SERVICE}-ca", NAMESPACE)["data"]["ca.crt"]
     plain = socket.create_connection(address or (_address(cluster), 443), timeout=70)
     with closing(HTTPConnection(SERVICE)) as connection:
         connection.sock = ssl.create_default_context(cadata=authority).wrap_socket(plain, server_hostname=SERVICE)
         target = f"/api/database/{path}?namespace={cluster.namespace}&cluster={cluster.name}"
-        connection.request("GET", target, headers={"Authorization": f"Bearer {token}"})
+        method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
+        connection.request(method, target, content, headers={"Authorization": f"Bearer {token}"})
         response = connection.getresponse()
-        return dict(json.load(response)) if response.status == 200 else None
+        return response.status, dict(json.load(response))
 
 
 def _address(cluster: Cluster) -> str:
     return str(cluster.kubectl.need("service", SERVICE, NAMESPACE)["spec"]["clusterIP"])
 
 
-def create_token(cluster: Cluster, role: str) -> str:
-    """Give the ServiceAccount `ACCOUNT` the ClusterRole `role` in the cluster's namespace, and return a token of it."""
-    account = {"kind": "ServiceAccount", "name": ACCOUNT, "namespace": cluster.namespace}
+def create_token(cluster: Cluster, role: str, name: str = ACCOUNT) -> str:
+    """Give the ServiceAccount `name` the ClusterRole `role` in the cluster's namespace, and return a token of it."""
+    account = {"kind": "ServiceAccount", "name": name, "namespace": cluster.namespace}
     cluster.kubectl.apply(
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ACCOUNT}},
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name}},
         {
             "apiVersion": "rbac.authorization.k8s.io/v1",
             "kind": "RoleBinding",
-            "metadata": {"name": f"{ACCOUNT}-{role}"},
+            "metadata": {"name": f"{name}-{role}"},
             "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
             "subjects": [account],
         },
         namespace=cluster.namespace,
     )
-    return cluster.kubectl.run("create", "token", ACCOUNT, "-n", cluster.namespace).strip()
+    return cluster.kubectl.run("create", "token", name, "-n", cluster.namespace).strip()

@@ -33,8 +33,15 @@ from dev.product import Cluster, one_shot, resource, s3_store
 NAMESPACE = "codepal-prod"
 BUCKET = "screenshots"
 LOAD_SECONDS = 180
-PAGES = ("overview", "findings", "queries", "backups", "migrations", "events")
-PUBLISHED = {"overview": "light", "findings": "dark", "queries": "light", "backups": "dark"}
+PAGES = ("overview", "findings", "queries", "tables", "forecasts", "backups", "migrations", "events", "activity")
+PUBLISHED = {
+    "overview": "light",
+    "findings": "dark",
+    "queries": "light",
+    "tables": "light",
+    "backups": "dark",
+    "activity": "light",
+}
 
 # Each statement has a weight, and takes the ID of a user or of a project.
 WORKLOAD = (
@@ -45,6 +52,11 @@ WORKLOAD = (
     (5, "User", 'UPDATE "User" SET "updatedAt" = now() WHERE "id" = $1'),
     (1, "Project", 'SELECT "id", "path", "size" FROM "ProjectFile" WHERE "projectId" = $1 ORDER BY "path"'),
 )  # fmt: skip
+# A transaction that was left open, and the statements that queue behind it.
+BLOCKING_CHAIN = (
+    """BEGIN; UPDATE "ProjectFile" SET "size" = 0 WHERE "id" = 'none'""",
+    'ALTER TABLE "ProjectFile" ADD COLUMN "archivedAt" timestamp',
+)
 
 
 @contextlib.contextmanager
@@ -101,6 +113,14 @@ async def run_client(uri: str) -> None:
         await asyncio.sleep(0.5)
 
 
+async def block_a_table(uri: str, stack: contextlib.AsyncExitStack) -> None:
+    for sql in BLOCKING_CHAIN:
+        connection = await asyncpg.connect(uri, timeout=30)
+        stack.callback(connection.terminate)
+        stack.callback(asyncio.create_task(connection.execute(sql)).cancel)
+        await asyncio.sleep(4)
+
+
 def back_up_and_start_drill(kubectl: Kubectl) -> None:
     say("physical backup")
     backup = resource("Backup", "orders-base", {"cluster": "orders", "method": "physical"})
@@ -128,16 +148,16 @@ async def back_up_in_dashboard(page: Page) -> None:
     await page.get_by_role("button", name="Close").click()
 
 
-async def capture(page: Page, output: Path, *, everything: bool) -> None:
-    for name in PAGES if everything else PUBLISHED:
-        await page.get_by_role("navigation", name="Pages").get_by_role("link", name=name).click()
-        await expect(page.locator("h1")).to_contain_text(name)
-        await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
-        await page.mouse.move(0, 0)
-        await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
-        await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
-        await page.screenshot(path=output / f"dashboard-{name}.png")
-        say(f"saved dashboard-{name}.png")
+async def capture(page: Page, name: str, output: Path) -> None:
+    await page.get_by_role("navigation", name="Pages").get_by_role("link", name=name).click()
+    await expect(page.locator("h1")).to_contain_text(name)
+    await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
+    await expect(page.locator(".liveness")).to_have_text("Live", timeout=60_000)
+    await page.mouse.move(0, 0)
+    await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
+    await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
+    await page.screenshot(path=output / f"dashboard-{name}.png")
+    say(f"saved dashboard-{name}.png")
 
 
 async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> None:
@@ -155,7 +175,11 @@ async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> 
         await asyncio.to_thread(wait_for_drill, orders.kubectl)
         await asyncio.to_thread(orders.wait_ready)
         await asyncio.sleep(max(10, load_ends - time.monotonic()))
-        await capture(page, output, everything=everything)
+        for name in PAGES if everything else PUBLISHED:
+            async with contextlib.AsyncExitStack() as stack:
+                if name == "activity":
+                    await block_a_table(uri, stack)
+                await capture(page, name, output)
         for client in clients:
             client.cancel()
 

@@ -12,7 +12,7 @@ from playwright.async_api import Browser, ConsoleMessage, Locator, Page, expect
 
 from dev.browser import ensure_axe
 
-PAGES = ("overview", "findings", "queries", "forecasts", "backups", "migrations", "events")
+PAGES = ("overview", "findings", "activity", "queries", "tables", "forecasts", "backups", "migrations", "events")
 MARKUP = '<img src="x" onerror="alert(1)"><b>bold</b>'
 WIDE, NARROW = (1360, 900), (360, 740)
 

@@ -128,7 +128,7 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
         await tab.open(name)
         # No monitor runs here, so the pages that need one show their error state.
         await expect(tab.page.locator("main")).to_contain_text(
-            "Retry now" if name in ("findings", "queries", "forecasts") else MARKUP
+            "Retry now" if name in ("findings", "activity", "queries", "tables", "forecasts") else MARKUP
         )
         await tab.audit(name)
     await tab.open("backups")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import sqlite3
@@ -11,6 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import asyncpg
 import pytest
 from playwright.async_api import Browser, expect
 
@@ -109,6 +111,60 @@ async def test_from_a_slow_database_to_the_fix_by_keyboard(
         assert "Index" in str(await database.fetch(f"EXPLAIN {query}", 1))
 
 
+async def test_running_statements_tables_and_skipped_checks(
+    browser: Browser, postgres: Postgres, tmp_path: Path
+) -> None:
+    await postgres.execute("GRANT CREATE ON SCHEMA public TO app", "postgres", "postgres")
+    await postgres.execute(
+        f"CREATE TABLE {TABLE} (id int PRIMARY KEY, token text); CREATE TABLE free (a int)", "postgres"
+    )
+    url = f"postgresql://app@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
+    with serve(tmp_path, url, "--allow-cancel") as (address, _):
+        async with (
+            open_tab(browser, address) as tab,
+            postgres.session("postgres", "postgres"),  # hidden from the role app
+            postgres.session("postgres") as client,
+            postgres.session("postgres") as blocker,
+        ):
+            await blocker.execute(f"BEGIN; LOCK {TABLE}")
+            update = asyncio.create_task(client.execute(f"UPDATE {TABLE} SET token = 'hunter2'"))
+            await tab.page.goto(address)
+            await tab.open("activity")
+            row = tab.page.get_by_role("row").filter(has_text="Lock:relation")
+            await expect(row).to_contain_text(str(blocker.get_server_pid()))
+            await row.get_by_role("link").click()
+            await expect(tab.page.locator(".expanded .code")).to_contain_text("token = $1")
+            await expect(tab.card("Not checked")).to_contain_text("pg_monitor")
+            await expect(tab.page.get_by_role("button", name="Cancel the statement")).to_have_count(1)
+            await tab.audit("serve-activity")
+
+            await tab.open("tables")
+            await expect(tab.page.get_by_role("row").filter(has_text="onerror")).to_contain_text("Locked")
+            await expect(tab.page.get_by_role("row").filter(has_text="free")).to_contain_text("0 B")
+            await tab.audit("serve-tables")
+            await tab.page.get_by_role("link", name="Indexes").click()
+            await expect(tab.card("Indexes")).to_contain_text("(id)")
+            await tab.audit("serve-indexes")
+            await tab.open("findings")
+            await expect(tab.card("Not checked")).to_contain_text("Skipped")
+            await tab.audit("serve-skipped")
+            await tab.open("queries")
+            async with tab.page.expect_response(re.compile("range=7d")) as response:
+                await tab.page.get_by_role("link", name="7d").click()
+            assert (await response.value).ok
+
+            await tab.open("activity")
+            await row.get_by_role("button").click()
+            await tab.audit("serve-cancel")
+            await tab.button("Keep it running").click()
+            assert not update.done()
+            await row.get_by_role("button").click()
+            await tab.button("Cancel statement").click()
+            await expect(tab.dialog.locator(".notice.good")).to_be_visible()
+            with pytest.raises(asyncpg.QueryCanceledError):
+                await update
+
+
 async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "notes.db")) as database:
         database.executescript("CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept')")
@@ -116,10 +172,13 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
         async with open_tab(browser, address) as tab:
             await tab.page.goto(address)
             await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
-            for name in ("queries", "migrations", "backups"):
+            for name in ("activity", "queries", "migrations", "backups"):
                 await tab.open(name)
                 await expect(tab.page.locator(".empty")).to_be_visible()
                 await expect(tab.button("Retry now")).to_have_count(0)
+            await tab.open("tables")
+            await expect(tab.card("Tables")).to_contain_text("notes")
+            await tab.open("backups")
             for action, confirm in (("Back up", "Start backup"), ("Restore to a copy", "Start restore")):
                 await tab.button(action).click()
                 if confirm == "Start restore":

@@ -29,6 +29,7 @@ SETTINGS = {
     "standard_conforming_strings": "on",
     "synchronous_commit": "on",
 }
+_UNTRACKED = {"pg_stat_statements.track": "none"}  # keeps the session out of the charts; needs a superuser
 
 _LOST = (
     OSError,
@@ -62,7 +63,7 @@ async def open_session(
             password=password,
             ssl=tls,
             timeout=CONNECT_TIMEOUT,
-            server_settings=SETTINGS,
+            server_settings=SETTINGS | (_UNTRACKED if user == "postgres" else {}),
         )
     except asyncpg.InvalidCatalogNameError as error:
         raise Unavailable(f"{subject} has no database {database}", reason="DatabaseMissing") from error

@@ -18,12 +18,14 @@ from typing import Any
 
 import kopf
 
+from matriarch.controller import cancel
 from matriarch.controller.cluster.facts import is_ready
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease import without_wal_positions
 from matriarch.decide.ha.lease_codec import ANNOTATION, decode, encode
+from matriarch.kube.cancel_requests import requests_of
 from matriarch.kube.client import Kube
 from matriarch.kube.kinds import GROUP, KINDS
 from matriarch.kube.watch import follow_objects
@@ -114,6 +116,8 @@ class EventHandlers:
         # The controller's own status updates also cause events. They need no reconcile.
         if self._news(event_type, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"):
             self._put(Key(kind, metadata["namespace"], metadata["name"]), None if event_type == "LISTED" else 0)
+            if kind == "DatabaseCluster" and requests_of(body):
+                self._put(Key(cancel.KIND, metadata["namespace"], metadata["name"]), 0)
 
     async def _leader_lease(self, body: Mapping[str, Any], **_: Any) -> None:
         if (body["metadata"].get("namespace"), body["metadata"]["name"]) == self._own_lease:

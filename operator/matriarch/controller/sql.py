@@ -29,9 +29,17 @@ _CERTIFICATE_LIFE = timedelta(hours=1)
 
 @asynccontextmanager
 async def connect(
-    env: Env, cluster: Object, database: str, *, user: str = SUPERUSER, password: str | None = None
+    env: Env,
+    cluster: Object,
+    database: str,
+    *,
+    user: str = SUPERUSER,
+    password: str | None = None,
+    address: str | None = None,
 ) -> AsyncIterator[Connection]:
     """Open a session on the primary of an ordinary DatabaseCluster, with the settings of `open_session`.
+
+    `address` selects one instance's Pod instead.
 
     Raises Unavailable if the primary cannot be reached, or the connection is lost inside the block.
     """
@@ -51,7 +59,7 @@ async def connect(
     context = await asyncio.to_thread(_tls_context, signer, pki.text(job_tls, "ca.crt"), user, host)
     with env.places.waiting():
         async with open_session(
-            f"cluster {name}", service["spec"]["clusterIP"], database, user, password or "", context
+            f"cluster {name}", address or service["spec"]["clusterIP"], database, user, password or "", context
         ) as connection:
             yield connection
 

@@ -282,14 +282,23 @@ class HistoryStore:
         buckets = self._select("statements", min(STATEMENT_STEPS))
         return self._attempt(lambda: next((start for start, name, *_ in buckets if name == instance), None), None)
 
+    def statements_begin(self, now: float) -> float | None:
+        """Return when the statements of any instance begin, at the finest step that still reaches back so far."""
+        query = "SELECT step, min(start) FROM buckets WHERE kind = 'statements' GROUP BY 1 ORDER BY 1 DESC"
+        begin = None
+        for step, start in self._attempt(lambda: self._execute(query).fetchall(), list[Any]()):
+            if begin is None or begin >= now - STATEMENT_STEPS.get(step, 0):
+                begin = start
+        return begin
+
     def record_texts(self, instance: str, now: float, texts: Mapping[Key, StatementText]) -> None:
-        """Keep texts for three days, for statements that the reporting instance does not know."""
+        """Keep texts for eight days, for statements that the reporting instance does not know."""
 
         def write() -> None:
             for key, text in texts.items():
                 query = redact(text.query)
                 document = _nest({key: (text.role, query if len(query) <= MAX_TEXT_LENGTH else "")})
-                self._put("text", 0, _text_slot(key), instance, now, 3 * DAY, document)
+                self._put("text", 0, _text_slot(key), instance, now, 8 * DAY, document)
             self._execute(
                 """DELETE FROM buckets WHERE sequence IN (
                    SELECT sequence FROM buckets WHERE kind = 'text' ORDER BY updated DESC LIMIT -1 OFFSET ?)""",

@@ -24,7 +24,7 @@ _TOKEN = re.compile(
           | (?P<tag>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$).*?(?:(?P=tag)|\Z)
           | 0[xXoObB][0-9a-fA-F_]+
           | (?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9_]+)?)
-      | (?P<name>"(?:[^"]|"")*+")
+      | (?P<name>"(?:[^"]|"")*+"?)
       | (?P<parameter>\$[0-9]+)
       | (?P<word>[{_LETTER}][{_LETTER}0-9$]*)
       | (?P<symbol>::|.)""",
@@ -59,7 +59,7 @@ class Token(NamedTuple):
 
 
 def tokenize(sql: str) -> Iterator[Token]:
-    """Split SQL as PostgreSQL does. An unterminated string or comment extends to the end."""
+    """Split SQL as PostgreSQL does. An unterminated string, name or comment extends to the end."""
     position = 0
     while match := _TOKEN.match(sql, position):
         end = match.end()
@@ -82,6 +82,31 @@ def is_query(sql: str) -> bool:
 def redact(sql: str) -> str:
     """Return the statement on one line, without comments, and with a parameter in place of each literal."""
     return _redact(sql, keep_syntax=is_query(sql))
+
+
+def redact_running(sql: str) -> str:
+    """Redact text as a client sent it: not normalized, possibly several statements, and cut off at any point.
+
+    Booleans and the unquoted values of settings are values too.
+    """
+    parts: list[str] = []
+    words: list[str] = []  # of the current statement
+    in_setting = False
+    for kind, text in tokenize(sql):
+        word, is_value = text.lower(), False
+        if text == ";":
+            words, in_setting = [], False
+        elif kind not in ("space", "comment"):
+            is_utility = bool(words) and words[0] in ("set", "alter", "create")
+            is_value = (
+                (word in ("true", "false") and "is" not in words[-2:])
+                or (in_setting and kind in ("word", "name"))
+                or (is_utility and kind == "name" and words[-1] == "password")
+            )
+            in_setting |= is_utility and word in ("=", "to") and "set" in words[-6:]
+            words.append(word)
+        parts.append(" $$$$" if is_value else text)
+    return redact("".join(parts))
 
 
 def redact_expression(expression: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from matriarch.common.activity import Activity, Cancellation, QueryList
 from matriarch.common.insights import History, Inspection, Report, Topic
 
 if TYPE_CHECKING:
@@ -27,3 +28,12 @@ class Source(Protocol):
 
     async def inspect(self, topic: Topic) -> Inspection:
         """Return a table about one topic."""
+
+    async def queries(self, seconds: int) -> QueryList:
+        """Return the statements that took the most time in the last `seconds`."""
+
+    async def activity(self) -> Activity:
+        """Return the running statements."""
+
+    async def cancel(self, statement_id: str) -> Cancellation:
+        """Cancel one of the running statements, with the privileges of the source's role."""

@@ -15,6 +15,7 @@ import sys
 import time
 from typing import Any, cast, get_args
 
+from matriarch.common.activity import QUERY_RANGES
 from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.insights import Topic
@@ -24,7 +25,8 @@ from matriarch.monitor.engine import open_engine
 from matriarch.monitor.settings import Settings
 
 TOPICS: tuple[str, ...] = get_args(Topic)
-SUBJECTS = ("report", "forecast", *TOPICS)
+QUERY_LISTS = {f"queries-{name}": seconds for name, seconds in QUERY_RANGES.items()}
+SUBJECTS = ("report", "forecast", *TOPICS, *QUERY_LISTS)
 MAX_AGE = 10.0  # seconds
 TIMEOUT = 60  # seconds
 
@@ -35,10 +37,12 @@ class Analyses:
     def __init__(self, settings: Settings) -> None:
         self._command = [sys.executable, "-m", "matriarch.monitor", *settings.arguments, "--analyze"]
         self._running = asyncio.Lock()
-        self._results = {each: Cached(functools.partial(self.run, each), MAX_AGE) for each in ("report", *TOPICS)}
+        self._results = {
+            each: Cached(functools.partial(self.run, each), MAX_AGE) for each in ("report", *TOPICS, *QUERY_LISTS)
+        }
 
     async def document(self, subject: str) -> Any:
-        """Return the report, with query text, or the inspection of a topic. Raises Refused or Unavailable."""
+        """Return the report or a query list, with query text, or an inspection. Raises Refused or Unavailable."""
         return read_outcome(await self._results[subject].get())
 
     async def run(self, subject: str) -> bytes:
@@ -87,6 +91,8 @@ def _analyze(settings: Settings, subject: str) -> object:
     engine = open_engine(settings)
     source = engine.source
     with engine.analyzing():
+        if subject in QUERY_LISTS:
+            return asyncio.run(source.queries(QUERY_LISTS[subject]))
         return asyncio.run(source.report() if subject == "report" else source.inspect(cast(Topic, subject)))
 
 

@@ -1,20 +1,10 @@
-"""Read the CPU and memory use of the database's container from its cgroup, version 2 or 1."""
+"""Read the memory use of the database's container from its cgroup, version 2 or 1."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 CGROUP = Path("/sys/fs/cgroup")
-
-
-def cpu_seconds(root: Path = CGROUP) -> float | None:
-    """Return the CPU time since the container started."""
-    if microseconds := _fields(root / "cpu.stat").get("usage_usec"):
-        return microseconds / 1e6
-    try:
-        return int((root / "cpuacct/cpuacct.usage").read_text()) / 1e9
-    except (OSError, ValueError):
-        return None
 
 
 def memory_bytes(root: Path = CGROUP) -> int | None:

@@ -41,7 +41,8 @@ async def serve(settings: Settings, engine: Engine) -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(2))
     config = settings.config
     history = HistoryStore(settings.history_path)
-    routes = Routes(settings, engine, history)
+    certificates = Certificates(Path(config.tls_directory))
+    routes = Routes(settings, engine, history, certificates)
     plain, protected = HttpServer(routes.plain), HttpServer(routes.protected)
 
     async def reload_settings() -> None:
@@ -59,7 +60,6 @@ async def serve(settings: Settings, engine: Engine) -> None:
         repeat("release memory", release_free_memory, TRIM_INTERVAL),
     ]
     if settings.sqlite is None:
-        certificates = Certificates(Path(config.tls_directory))
         loops += [
             repeat("read the configuration", reload_settings, FILE_INTERVAL),
             repeat(f"serve TLS on port {config.queries_port}", serve_tls, FILE_INTERVAL),

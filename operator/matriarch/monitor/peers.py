@@ -1,11 +1,15 @@
-"""Copy the history of the other instances, so that it survives failovers and re-clones."""
+"""Read from the other instances: their history, so that it survives failovers, and their long-running statements."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from urllib.parse import urlencode
 
+from matriarch.common.activity import ACTIVITY_PATH, Activity, RunningStatement, oldest_first
+from matriarch.common.documents import from_document
+from matriarch.common.insights import SkippedCheck
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.http import get_json
 from matriarch.monitor.settings import Settings
@@ -15,6 +19,8 @@ log = logging.getLogger(__name__)
 
 ROWS_PATH = "/v1/history/rows"
 MAX_BATCHES = 200  # per peer and round, which is more than a whole history
+ACTIVITY_TIMEOUT = 4.0  # seconds
+MAX_STATEMENTS = 10  # per peer
 
 
 class PeerHistory:
@@ -47,3 +53,25 @@ class PeerHistory:
             self._cursors[peer] = batch["cursor"]
             if not batch["more"]:
                 return
+
+
+async def oldest_on_peers(settings: Settings, certificates: Certificates) -> Activity:
+    """Return the oldest active statements of the other instances. One that does not answer is listed as skipped."""
+    statements: list[RunningStatement] = []
+    skipped: list[SkippedCheck] = []
+
+    async def read(peer: str, address: str) -> None:
+        try:
+            async with asyncio.timeout(ACTIVITY_TIMEOUT):
+                port = settings.config.queries_port
+                document = await get_json(address, port, ACTIVITY_PATH, tls=certificates.client, server_name=peer)
+            activity = from_document(Activity, document)
+        except (OSError, EOFError, ValueError) as error:
+            cause = f"its monitor cannot be read: {str(error) or 'no response'}"
+            skipped.append(SkippedCheck("queries", f"the sessions on {peer}", cause))
+        else:
+            statements.extend([each for each in activity.statements if each.state == "active"][:MAX_STATEMENTS])
+            skipped.extend(activity.skipped)
+
+    await asyncio.gather(*(read(peer, address) for peer, address in settings.config.peers.items()))
+    return Activity(time.time(), oldest_first(statements), tuple(skipped))

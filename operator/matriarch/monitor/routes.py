@@ -7,31 +7,37 @@ import hmac
 from http import HTTPStatus
 from pathlib import Path
 
+from matriarch.common.activity import ACTIVITY_PATH, QUERIES_PATH, QUERY_RANGES, Activity, QueryList
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.exposition import CONTENT_TYPE
 from matriarch.common.insights import Finding, Report
 from matriarch.insights.history import RETENTION_SECONDS, HistoryStore
+from matriarch.insights.postgresql.long_statements import long_statements
 from matriarch.monitor.analysis import TOPICS, Analyses
 from matriarch.monitor.cache import Cached
 from matriarch.monitor.engine import Engine
 from matriarch.monitor.forecasts import LatestForecasts
 from matriarch.monitor.http import Request, Response, error_response, json_response
-from matriarch.monitor.peers import ROWS_PATH
+from matriarch.monitor.peers import ROWS_PATH, oldest_on_peers
 from matriarch.monitor.settings import Settings
+from matriarch.monitor.tls import Certificates
 from matriarch.monitor.volume import add_volume_metrics
 from matriarch.postgres.monitoring import TOKEN_HEADER
 
 SCRAPE_MAX_AGE = 1.0  # seconds
+ACTIVITY_MAX_AGE = 0.5  # seconds
 DEFAULT_HISTORY_SECONDS = "3600"
 _INSPECT = "/v1/inspect/"
 
 
 class Routes:
-    def __init__(self, settings: Settings, engine: Engine, history: HistoryStore) -> None:
+    def __init__(self, settings: Settings, engine: Engine, history: HistoryStore, certificates: Certificates) -> None:
         self._settings = settings
         self._engine = engine
         self._history = history
+        self._activity = Cached(engine.source.activity, ACTIVITY_MAX_AGE)
+        self._peers = Cached(lambda: oldest_on_peers(settings, certificates), ACTIVITY_MAX_AGE)
         self._analyses = Analyses(settings)
         self.forecasts = LatestForecasts(self._analyses, history)
         self._scrape = Cached(self._render_metrics, SCRAPE_MAX_AGE)
@@ -42,11 +48,12 @@ class Routes:
         return await self._route(request, with_query_text=False)
 
     async def protected(self, request: Request) -> Response:
-        """Handle a request on the TLS port. A peer's certificate gives access only to the history's rows."""
+        """Handle a request on the TLS port. A peer's certificate gives access only to history rows and activity."""
         has_token = self._has_token(request)
-        if request.path == ROWS_PATH and (has_token or request.client_name in self._settings.config.peers):
+        is_peer = request.client_name in self._settings.config.peers
+        if request.path == ROWS_PATH and (has_token or is_peer):
             return json_response(await asyncio.to_thread(self._history.export_rows, request.query.get("cursor", "")))
-        if not has_token:
+        if not has_token and not (is_peer and request.path == ACTIVITY_PATH):
             message = f"Send the token of the cluster's insights Secret in the header {TOKEN_HEADER}."
             return error_response(HTTPStatus.UNAUTHORIZED, "Unauthorized", message)
         return await self._route(request, with_query_text=True)
@@ -68,17 +75,28 @@ class Routes:
                 return await self._read_history(request.query.get("seconds", DEFAULT_HISTORY_SECONDS))
             if path == "/v1/forecast":
                 return json_response(await self.forecasts.document())
-            if path == "/v1/report":
-                report = from_document(Report, await self._analyses.document("report"))
-                report = report.with_findings(from_document(Finding, each) for each in await self.forecasts.findings())
-                return json_response(to_document(report if with_query_text else report.without_query_text()))
+            if path in ("/v1/report", ACTIVITY_PATH, QUERIES_PATH):
+                document = await self._read_with_query_text(request)
+                return json_response(to_document(document if with_query_text else document.without_query_text()))
             if path.startswith(_INSPECT) and path.removeprefix(_INSPECT) in TOPICS:
                 return json_response(await self._analyses.document(path.removeprefix(_INSPECT)))
         except MatriarchError as error:
             status = HTTPStatus.CONFLICT if isinstance(error, Refused) else HTTPStatus.SERVICE_UNAVAILABLE
             return error_response(status, getattr(error, "reason", "Unavailable"), str(error))
-        message = f"The routes are /metrics, /v1/{{report,forecast,history}} and {_INSPECT}{{{','.join(TOPICS)}}}."
+        message = f"The routes are /metrics, /v1/{{report,activity,queries,forecast,history}} and {_INSPECT}TOPIC."
         return error_response(HTTPStatus.NOT_FOUND, "NotFound", message)
+
+    async def _read_with_query_text(self, request: Request) -> Report | Activity | QueryList:
+        if request.path == ACTIVITY_PATH:
+            return await self._activity.get()
+        if request.path == QUERIES_PATH:
+            if (name := request.query.get("range", "1h")) not in QUERY_RANGES:
+                raise Refused(f"`range` must be one of {', '.join(QUERY_RANGES)}.", reason="BadRequest")
+            return from_document(QueryList, await self._analyses.document(f"queries-{name}"))
+        document, peers = await asyncio.gather(self._analyses.document("report"), self._peers.get())
+        forecasts = [from_document(Finding, each) for each in await self.forecasts.findings()]
+        findings = [*forecasts, *long_statements(peers.statements)]
+        return from_document(Report, document).with_findings(findings).with_skipped(peers.skipped)
 
     async def _read_history(self, text: str) -> Response:
         try:

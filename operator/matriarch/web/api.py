@@ -17,7 +17,7 @@ from matriarch.web.backend import Backend
 from matriarch.web.callers import bearer
 from matriarch.web.errors import error_response, problem
 from matriarch.web.limits import Limiter
-from matriarch.web.routes import BACKUPS, ROUTES, Route
+from matriarch.web.routes import ACTIVITY, BACKUPS, ROUTES, Route
 
 MAX_BODY = 64 << 10  # bytes
 REQUEST_TIMEOUT = 25.0  # seconds
@@ -106,6 +106,8 @@ def _http_error(error: web.HTTPException) -> web.Response:
 def _retry_advice(request: web.Request) -> str:
     if request.method != "POST":
         return ""
+    if request.path.startswith(ACTIVITY):
+        return " The request may have taken effect, and is safe to repeat."
     if request.path == BACKUPS:
         return " The request may have taken effect: check the list, or retry with the same Idempotency-Key."
     return " The request may have taken effect: check the replication status before you retry."

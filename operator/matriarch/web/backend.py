@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
+from matriarch.common.activity import Activity, Cancellation, QueryList
 from matriarch.common.forecast import Forecasts
 from matriarch.common.insights import History, Inspection, Report, Topic
 from matriarch.web import models
@@ -62,3 +63,11 @@ class Backend(Protocol):
     async def forecasts(self, selection: Selection) -> Forecasts: ...
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection: ...
+
+    async def queries(self, selection: Selection, period: str) -> QueryList:
+        """`period` is a key of QUERY_RANGES. Query text is included as in `report`."""
+
+    async def activity(self, selection: Selection) -> Activity:
+        """Query text is included as in `report`."""
+
+    async def cancel(self, selection: Selection, statement_id: str) -> Cancellation: ...

@@ -10,9 +10,12 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 
 _REASONS = {
-    403: ("Forbidden", "RestoreDisabled"),
+    403: ("Forbidden", "RestoreDisabled", "CancelDisabled"),
     404: ("NotFound", "BackupNotFound"),
-    409: ("TargetExists", "OperationRunning", "AlreadyPrimary", "NeverPrimary", "NotReplica", "ReplicaNotReady"),
+    409: (
+        *("TargetExists", "OperationRunning", "AlreadyPrimary", "NeverPrimary", "NotReplica", "ReplicaNotReady"),
+        *("StatementEnded", "StatementNotVisible", "NotCancellable"),
+    ),
     415: ("UnsupportedMediaType",),
     422: ("KeyReused",),
 }

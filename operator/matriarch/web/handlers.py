@@ -123,6 +123,19 @@ async def get_insights(backend: Backend, call: Call) -> web.Response:
     return json_response(to_document(await backend.report(call.selection)))
 
 
+async def get_queries(backend: Backend, call: Call) -> web.Response:
+    return json_response(to_document(await backend.queries(call.selection, call.parameters["range"])))
+
+
+async def get_activity(backend: Backend, call: Call) -> web.Response:
+    return json_response(to_document(await backend.activity(call.selection)))
+
+
+async def cancel_statement(backend: Backend, call: Call) -> web.Response:
+    fields = requests.parse_cancel_request(call.body, call.parameters)
+    return json_response(to_document(await backend.cancel(_selection(fields), fields["id"])))
+
+
 async def get_forecast(backend: Backend, call: Call) -> web.Response:
     return json_response(to_document(await backend.forecasts(call.selection)))
 

@@ -368,3 +368,4 @@ class Permissions(TypedDict):
     restore: bool
     promote: bool
     sync: bool
+    cancel: bool

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+from matriarch.common.activity import STATEMENT_ID
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -84,6 +85,7 @@ NODE: Mapping[str, Field] = {
         needed=True,
     ),
 }
+CANCEL: Mapping[str, Field] = {**WHERE, "id": Field("The `id` of a statement in the activity list.", needed=True)}
 ACTIONS: Mapping[str, Mapping[str, Field]] = {"create": CREATE, "restore": RESTORE}
 _KINDS = {"create": "Backup", "restore": "Restore"}
 _JSON = {str: "a string", int: "an integer", bool: "true or false", dict: "an object"}
@@ -129,6 +131,15 @@ def parse_node_request(body: bytes, query: Mapping[str, str], action: str) -> di
     """Parse and validate a request to promote or synchronize a replica. Raises Refused."""
     found = _parse_object(body, query, '{"nodeId": "slave-1"}')
     _check(found, NODE, action)
+    return found
+
+
+def parse_cancel_request(body: bytes, query: Mapping[str, str]) -> dict[str, str]:
+    """Parse and validate a request to cancel a statement. Raises Refused."""
+    found = _parse_object(body, query, '{"id": "4711-64c1f0a2b3d4e"}')
+    _check(found, CANCEL, "cancel")
+    if not STATEMENT_ID.fullmatch(found["id"]):
+        raise Refused("id must be the `id` of a statement in the activity list, not its `pid`.", reason="BadRequest")
     return found
 
 

@@ -6,14 +6,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, get_args
 
-from matriarch.common import forecast, insights
+from matriarch.common import activity, forecast, insights
 from matriarch.web import models
-from matriarch.web.requests import ACTIONS, NODE, WHERE, Field
+from matriarch.web.requests import ACTIONS, CANCEL, NODE, WHERE, Field
 
 BACKUPS = "/api/database/backup"
 RESTORES = "/api/database/restore"
 MIGRATIONS = "/api/database/migrations/status"
 REPLICATION = "/api/database/replication"
+ACTIVITY = "/api/database/activity"
 MAX_LIMIT = 500
 MAX_HISTORY_SECONDS = 90 * 86_400
 
@@ -116,6 +117,20 @@ ROUTES = (
     Route(
         "GET", "/api/database/insights", "get_insights", "Get the findings and the most expensive queries",
         {200: ("The report. `query` and `plan` are null without the permission for query text.", insights.Report)},
+    ),
+    Route(
+        "GET", "/api/database/queries", "get_queries", "Get the most expensive queries of a period",
+        {200: ("The list. `query` and `summary` are null without the permission for query text.", activity.QueryList)},
+        query={**WHERE, "range": Field("The period.", words=tuple(activity.QUERY_RANGES), default="1h")},
+    ),
+    Route(
+        "GET", ACTIVITY, "get_activity", "List the running statements of all instances",
+        {200: ("The list. `query` and `summary` are null without the permission for query text.", activity.Activity)},
+    ),
+    Route(
+        "POST", f"{ACTIVITY}/cancel", "cancel_statement", "Cancel a running statement",
+        {200: ("The statement got the signal. One that has ended or is protected gives 409.", activity.Cancellation)},
+        bodies={"": CANCEL},
     ),
     Route(
         "GET", "/api/database/forecast", "get_forecast", "Get the forecasts and anomalies",

@@ -42,6 +42,11 @@ async def test_only_the_token_gives_query_text(primary, start_monitor):
     assert (status, report["hasQueryText"]) == (200, False)
     assert report["queries"]
     assert "a_private_name" not in str(report)
+    for options, has_text in (({}, False), ({"tls": tls}, True)):
+        _, listed = await monitor.get("/v1/queries?range=24h", headers={TOKEN_HEADER: "right"}, **options)
+        assert ("a_private_name" in str(listed)) == has_text
+        _, activity = await monitor.get("/v1/activity", headers={TOKEN_HEADER: "right"}, **options)
+        assert activity["hasQueryText"] == has_text
     status, inspection = await monitor.get("/v1/inspect/size")
     assert (status, inspection["topic"]) == (200, "size")
 
@@ -81,8 +86,10 @@ async def test_a_new_instance_gets_the_history_of_one_that_is_lost(box, primary,
     )
     assert (await first.get("/v1/history/rows", tls=as_pooler))[0] == 401
     assert (await first.get("/v1/report", tls=as_peer))[0] == 401
+    assert [(await first.get("/v1/activity", tls=each))[0] for each in (as_pooler, as_peer)] == [401, 200]
 
     first.stop()
+    assert any(primary.instance in each["check"] for each in (await second.get("/v1/report"))[1]["skipped"])
     primary.kill()
     shutil.rmtree(primary.paths.volume / "monitor")
     first = start_monitor(primary, peers={replica.instance: replica.address})

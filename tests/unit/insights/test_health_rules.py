@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from matriarch.common.activity import RunningStatement
 from matriarch.insights.postgresql import health_rules as rules
 from matriarch.insights.postgresql.health_facts import (
     DatabaseAge,
@@ -11,7 +12,6 @@ from matriarch.insights.postgresql.health_facts import (
     InvalidIndex,
     PreparedTransaction,
     SequenceUse,
-    Session,
 )
 
 
@@ -31,7 +31,7 @@ def severities(findings) -> list[str]:
     ],
 )
 def test_blocking_chains(waits, seconds, expected):
-    sessions = [Session(pid, blocked_by=blockers, waiting_seconds=seconds) for pid, blockers in waits.items()]
+    sessions = [RunningStatement(pid, blocked_by=blockers, waiting_seconds=seconds) for pid, blockers in waits.items()]
     found = {
         each.subject: (each.evidence["blockedSessions"], each.severity) for each in rules.blocking_chains(sessions)
     }
@@ -40,7 +40,7 @@ def test_blocking_chains(waits, seconds, expected):
 
 @pytest.mark.parametrize(("application", "expected"), [("shop", ["warning"]), ("pg_dump", ["info"])])
 def test_a_backups_idle_transaction_is_no_warning(application, expected):
-    session = Session(1, application=application, state="idle in transaction", state_seconds=900)
+    session = RunningStatement(1, application=application, state="idle in transaction", age_seconds=900)
     assert severities(rules.idle_transactions([session])) == expected
 
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from matriarch.insights.redact import redact, redact_expression
+from matriarch.insights.redact import redact, redact_expression, redact_running
 
 
 @pytest.mark.parametrize(
@@ -54,3 +54,22 @@ def test_no_value_survives_in_any_quoting() -> None:
             assert "SECRET" not in output, sql
             assert "7777" not in output, sql
         assert redact(redact(sql)) == redact(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "UPDATE t SET a = 'zz', b = E'z\\'z', c = $x$z$z$x$, d = 777.7e7 /* zz */ WHERE e = U&'zz' -- zz",
+        """SELECT "it's", 'zz' FROM t; ALTER ROLE a PASSWORD "zz zz\"""",
+        'SET app.tenant = zz; SET LOCAL app.key TO "zz", zz; ALTER ROLE a SET app.key = zz',
+        "DO $$ BEGIN PERFORM 'zz'; END $$; NOTIFY c, 'zz'",
+    ],
+)
+def test_a_running_statement_shows_no_value_wherever_it_is_cut_off(sql):
+    for length in range(len(sql) + 1):
+        assert not {"z", "7"} & set(redact_running(sql[:length])), sql[:length]
+
+
+def test_a_running_statement_keeps_its_structure():
+    sql = "UPDATE t SET a = b, c = true WHERE d IS NOT TRUE"
+    assert redact_running(sql) == "UPDATE t SET a = b, c = $1 WHERE d IS NOT TRUE"

@@ -30,6 +30,9 @@ def serve(
     allow_restore: Annotated[
         bool, typer.Option("--allow-restore", help="Let every program on this machine restore backups.")
     ] = False,
+    allow_cancel: Annotated[
+        bool, typer.Option("--allow-cancel", help="Let every program on this machine cancel running statements.")
+    ] = False,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     unencrypted: Annotated[bool, typer.Option("--unencrypted", help="Store backups unencrypted.")] = False,
@@ -50,6 +53,7 @@ def serve(
             migrations=settings.migrations_directory(migrations),
             tool=tool,
             allow_restore=allow_restore,
+            allow_cancel=allow_cancel,
         ),
         port,
     )

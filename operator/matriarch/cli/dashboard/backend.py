@@ -27,8 +27,15 @@ T = TypeVar("T")
 class ProxiedMonitors:
     kube: PodClient
 
-    async def read(self, kind: type[T], cluster: Object, path: str, access: QueryTextAccess | None = None) -> T:
-        return await Monitor(self.kube, cluster).read(kind, path, access.token if access else None)
+    async def read(
+        self,
+        kind: type[T],
+        cluster: Object,
+        path: str,
+        access: QueryTextAccess | None = None,
+        instance: str | None = None,
+    ) -> T:
+        return await Monitor(self.kube, cluster, instance).read(kind, path, access.token if access else None)
 
 
 def kubeconfig_backend(kube: PodClient, namespace: str) -> KubernetesBackend:

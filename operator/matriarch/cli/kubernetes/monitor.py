@@ -56,6 +56,8 @@ class Monitor:
 
     kube: PodClient
     cluster: Object
+    instance: str | None = None
+    """The default is the primary."""
 
     @property
     def namespace(self) -> str:
@@ -63,6 +65,8 @@ class Monitor:
 
     @property
     def pod(self) -> str:
+        if self.instance is not None:
+            return self.instance
         status = self.cluster.get("status", {})
         if primary := status.get("primary") or (status.get("replica") or {}).get("designatedPrimary"):
             return str(primary)

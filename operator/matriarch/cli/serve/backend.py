@@ -19,6 +19,7 @@ from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
+from matriarch.common.activity import QUERY_RANGES, Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.forecast import Forecasts
 from matriarch.common.insights import History, Inspection, Report, Topic
@@ -51,6 +52,11 @@ class LocalBackend:
         self._migrations = self._share(self._read_migrations, STATE_MAX_AGE)
         self._report = self._share(source.report, ANALYSIS_MAX_AGE)
         self._forecasts = SharedRead(source.forecast, FORECAST_MAX_AGE)
+        self._activity = self._share(source.activity, STATE_MAX_AGE)
+        self._queries = {
+            name: self._share(partial(source.queries, seconds), ANALYSIS_MAX_AGE)
+            for name, seconds in QUERY_RANGES.items()
+        }
         self._inspections = {
             topic: self._share(partial(source.inspect, topic), ANALYSIS_MAX_AGE) for topic in get_args(Topic)
         }
@@ -72,6 +78,7 @@ class LocalBackend:
             "restore": self._settings.allow_restore,
             "promote": False,
             "sync": False,
+            "cancel": self._settings.allow_cancel and self._database.engine != "sqlite",
         }
 
     async def overview(self, selection: Selection) -> models.Overview:
@@ -182,6 +189,25 @@ class LocalBackend:
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
         self._check(selection)
         return await self._inspections[topic].get()
+
+    async def queries(self, selection: Selection, period: str) -> QueryList:
+        self._check(selection)
+        return await self._queries[period].get()
+
+    async def activity(self, selection: Selection) -> Activity:
+        self._check(selection)
+        if self._database.engine == "sqlite":
+            raise sqlite_has_no_activity()
+        return await self._activity.get()
+
+    async def cancel(self, selection: Selection, statement_id: str) -> Cancellation:
+        self._check(selection)
+        if not self._settings.allow_cancel:
+            raise Refused("Cancelling is off: restart `matriarch serve` with --allow-cancel.", reason="CancelDisabled")
+        try:
+            return await self._source.cancel(statement_id)
+        finally:
+            self._activity.invalidate()
 
     async def read_database(self, read: Callable[[], Awaitable[T]]) -> T:
         """Run `read` unless a restore needs the database. Its errors become Unavailable: no request is at fault."""

@@ -54,6 +54,7 @@ class Settings:
     migrations: Path | None = None
     tool: Tool = "prisma"
     allow_restore: bool = False
+    allow_cancel: bool = False
 
 
 def backup_policy(environment: Mapping[str, str], key_files: list[Path], *, unencrypted: bool) -> BackupPolicy:

@@ -2,41 +2,26 @@
 """Gather the facts for the health rules.
 
 The collectors read catalogs and statistics, and lock no table, so they also work while a migration blocks everything.
+Each raises one of `reader.ERRORS` if its query fails.
 """
 
 from __future__ import annotations
 
+from matriarch.common.insights import SkippedCheck
 from matriarch.insights.postgresql import health_facts as facts
+from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
+from matriarch.insights.postgresql.own_work import CLIENT_SESSION
 from matriarch.insights.postgresql.reader import USER_SCHEMA, Reader
-from matriarch.insights.redact import redact
 
 MAX_SEQUENCES = 10_000
 _SEQUENCE_BATCH = 200  # Reading a sequence takes an entry in the shared lock table until the transaction ends.
 
-# pg_locks shows the waits of all roles, while pg_stat_activity hides those of other roles.
-_SESSIONS = """
-    WITH waiting AS MATERIALIZED (
-        SELECT pid, pg_blocking_pids(pid) AS blocked_by, extract(epoch FROM now() - waitstart)::float8 AS seconds
-        FROM (SELECT pid, waitstart FROM pg_locks WHERE NOT granted ORDER BY waitstart LIMIT 500) l)
-    SELECT pid, datname AS database, usename AS role, application_name AS application, state,
-           extract(epoch FROM now() - xact_start)::float8 AS transaction_seconds,
-           extract(epoch FROM now() - state_change)::float8 AS state_seconds,
-           CASE WHEN state IS NOT NULL THEN left(query, 2000) END AS query,
-           coalesce(w.blocked_by, '{}') AS blocked_by, coalesce(w.seconds, 0) AS waiting_seconds
-    FROM pg_stat_activity LEFT JOIN waiting w USING (pid)
-    WHERE w.pid IS NOT NULL OR pid IN (SELECT unnest(blocked_by) FROM waiting)
-       OR state = 'idle in transaction' AND state_change < now() - interval '1 second'
-    ORDER BY xact_start LIMIT 1000
-"""
 # The transaction's name is the application's text, so it is not read.
 _PREPARED = """
     SELECT transaction::text AS transaction_id, database, extract(epoch FROM now() - prepared)::float8 AS age_seconds
     FROM pg_prepared_xacts ORDER BY prepared LIMIT 100
 """
-CLIENTS = """
-    SELECT * FROM pg_stat_activity
-    WHERE datid IS NOT NULL AND usesysid IS NOT NULL AND coalesce(backend_type, 'client backend') = 'client backend'
-"""
+CLIENTS = f"SELECT * FROM pg_stat_activity WHERE {CLIENT_SESSION}"
 _CONNECTION_LIMITS = f"""
     WITH clients AS ({CLIENTS} AND pid <> pg_backend_pid())
     SELECT 'server' AS scope, 'max_connections' AS name, count(*) AS used,
@@ -112,6 +97,10 @@ _RELATION_SIZES = """
                    AND (i.indkey IS NULL OR attnum = ANY (i.indkey))) widths) w
     WHERE c.oid = ANY ($1::oid[]) AND i.indexprs IS NULL AND complete AND width IS NOT NULL
 """
+_HIDDEN_STATISTICS = """
+    SELECT oid::regclass::text FROM pg_class WHERE oid = ANY ($1::oid[]) AND relkind <> 'i'
+       AND (NOT has_table_privilege(oid, 'SELECT') OR row_security_active(oid)) ORDER BY relpages DESC
+"""
 _SEQUENCES = f"""
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind = 'S' AND {USER_SCHEMA} AND (relpersistence = 'p' OR NOT pg_is_in_recovery())
@@ -142,67 +131,62 @@ _SEQUENCE_USES = """
 """
 
 
-async def read_sessions(reader: Reader) -> list[facts.Session]:
-    """Return the sessions that wait for a lock, block another, or are idle in a transaction."""
-    rows = await reader.try_fetch("locks and idle transactions", _SESSIONS) or []
-    return [
-        facts.Session(**{**row, "blocked_by": tuple(row["blocked_by"]), "query": row["query"] and redact(row["query"])})
-        for row in rows
-    ]
-
-
 async def read_prepared_transactions(reader: Reader) -> list[facts.PreparedTransaction]:
-    rows = await reader.try_fetch("prepared transactions", _PREPARED)
-    return [facts.PreparedTransaction(**row) for row in rows or []]
+    rows = await reader.fetch(_PREPARED)
+    return [facts.PreparedTransaction(**row) for row in rows]
 
 
 async def read_connection_limits(reader: Reader) -> list[facts.ConnectionLimit]:
-    return [facts.ConnectionLimit(**row) for row in await reader.try_fetch("connections", _CONNECTION_LIMITS) or []]
+    return [facts.ConnectionLimit(**row) for row in await reader.fetch(_CONNECTION_LIMITS)]
 
 
 async def read_ages(reader: Reader) -> list[facts.DatabaseAge]:
-    return [facts.DatabaseAge(**row) for row in await reader.try_fetch("wraparound", _AGES) or []]
+    return [facts.DatabaseAge(**row) for row in await reader.fetch(_AGES)]
 
 
 async def read_inactive_slots(reader: Reader) -> list[facts.InactiveSlot]:
-    return [facts.InactiveSlot(**row) for row in await reader.try_fetch("replication slots", _SLOTS) or []]
+    return [facts.InactiveSlot(**row) for row in await reader.fetch(_SLOTS)]
 
 
 async def read_invalid_indexes(reader: Reader) -> list[facts.InvalidIndex]:
-    return [facts.InvalidIndex(**row) for row in await reader.try_fetch("invalid indexes", INVALID_INDEXES) or []]
+    return [facts.InvalidIndex(**row) for row in await reader.fetch(INVALID_INDEXES)]
 
 
 async def read_dead_rows(reader: Reader) -> list[facts.DeadRows]:
-    return [facts.DeadRows(**row) for row in await reader.try_fetch("dead rows", _DEAD_ROWS) or []]
+    return [facts.DeadRows(**row) for row in await reader.fetch(_DEAD_ROWS)]
 
 
 async def list_large_relations(reader: Reader, min_bytes: int) -> list[int]:
-    return [oid for (oid,) in await reader.try_fetch("bloat", _LARGE_RELATIONS, min_bytes) or []]
+    return [oid for (oid,) in await reader.fetch(_LARGE_RELATIONS, min_bytes)]
 
 
-async def read_relation_sizes(owner: Reader, oids: list[int]) -> list[facts.RelationSize]:
-    """Needs SELECT on the tables, without which pg_stats hides their columns."""
-    return [facts.RelationSize(**row) for row in await owner.try_fetch("bloat", _RELATION_SIZES, oids) or []]
+async def read_relation_sizes(owner: Reader, oids: list[int]) -> tuple[list[facts.RelationSize], list[SkippedCheck]]:
+    """Needs SELECT on all rows of the tables, without which pg_stats hides their columns."""
+    sizes = [facts.RelationSize(**row) for row in await owner.fetch(_RELATION_SIZES, oids)]
+    hidden = [name for (name,) in await owner.fetch(_HIDDEN_STATISTICS, oids)]
+    check = f"bloat of {', '.join(hidden[:3])}" + (f" and {len(hidden) - 3} more" if len(hidden) > 3 else "")
+    cause = "row security or a missing SELECT privilege hides the statistics"
+    return sizes, [SkippedCheck("resources", check, cause, database=owner.database)] if hidden else []
 
 
 async def list_sequences(reader: Reader) -> list[int]:
-    oids = [oid for (oid,) in await reader.try_fetch("sequences", _SEQUENCES) or []]
-    if len(oids) > MAX_SEQUENCES:
-        reader.notes.append(f"Only the oldest {MAX_SEQUENCES} sequences in {reader.database} were checked.")
-    return oids[:MAX_SEQUENCES]
+    return [oid for (oid,) in await reader.fetch(_SEQUENCES)]
 
 
-async def read_sequences(owner: Reader, oids: list[int]) -> list[facts.SequenceUse]:
+async def read_sequences(owner: Reader, oids: list[int]) -> tuple[list[facts.SequenceUse], list[SkippedCheck]]:
     """Return those of the sequences that have been used. Needs SELECT or USAGE on them."""
-    uses: list[facts.SequenceUse] = []
-    hidden = 0
-    for start in range(0, len(oids), _SEQUENCE_BATCH):
-        batch = oids[start : start + _SEQUENCE_BATCH]
-        rows = await owner.try_fetch("sequences", _SEQUENCE_USES, batch)
-        if rows is None:
-            break
-        hidden += len(batch) - len(rows)
-        uses += [facts.SequenceUse(**row) for row in rows if row["last_value"] is not None]
-    if hidden:
-        owner.notes.append(f"Not checked in {owner.database}: {hidden} sequences that this role may not read.")
-    return uses
+    locked = {oid for (oid,) in await owner.fetch(LOCKED_SEQUENCES)}.intersection(oids)
+    free = [oid for oid in oids[:MAX_SEQUENCES] if oid not in locked]
+    rows = []
+    for start in range(0, len(free), _SEQUENCE_BATCH):
+        rows += await owner.fetch(_SEQUENCE_USES, free[start : start + _SEQUENCE_BATCH])
+    hidden = len(free) - len(rows)
+    gaps = (
+        (locked, f"{len(locked)} of the sequences", "locked by another session"),
+        (hidden, f"{hidden} of the sequences", "this role lacks the SELECT privilege"),
+        (len(oids) > MAX_SEQUENCES, "the newest sequences", f"only {MAX_SEQUENCES} are read"),
+    )
+    return (
+        [facts.SequenceUse(**row) for row in rows if row["last_value"] is not None],
+        [SkippedCheck("resources", check, cause, database=owner.database) for applies, check, cause in gaps if applies],
+    )

@@ -10,20 +10,6 @@ from typing import Literal
 
 
 @dataclass(frozen=True, slots=True)
-class Session:
-    pid: int
-    database: str | None = None
-    role: str | None = None
-    application: str | None = None
-    state: str | None = None
-    transaction_seconds: float | None = None
-    state_seconds: float | None = None
-    query: str | None = None  # without literal values
-    blocked_by: tuple[int, ...] = ()  # 0 stands for a prepared transaction
-    waiting_seconds: float = 0.0
-
-
-@dataclass(frozen=True, slots=True)
 class PreparedTransaction:
     transaction_id: str
     database: str

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
+from matriarch.common.activity import RunningStatement
 from matriarch.common.insights import Finding, Severity, Value
 from matriarch.insights.postgresql import health_facts as facts
 
@@ -31,7 +32,7 @@ def _rounded(seconds: float | None) -> float | None:
     return None if seconds is None else round(seconds, 1)
 
 
-def _session_evidence(session: facts.Session) -> dict[str, Value]:
+def _session_evidence(session: RunningStatement) -> dict[str, Value]:
     return {
         "pid": session.pid,
         "role": session.role,
@@ -41,7 +42,7 @@ def _session_evidence(session: facts.Session) -> dict[str, Value]:
     }
 
 
-def blocking_chains(sessions: Sequence[facts.Session]) -> Iterator[Finding]:
+def blocking_chains(sessions: Sequence[RunningStatement]) -> Iterator[Finding]:
     """Report each session that blocks others without waiting itself. PostgreSQL resolves cycles on its own."""
     by_pid = {session.pid: session for session in sessions}
     waiters: dict[int, set[int]] = defaultdict(set)
@@ -49,7 +50,7 @@ def blocking_chains(sessions: Sequence[facts.Session]) -> Iterator[Finding]:
         for blocker in session.blocked_by:
             waiters[blocker].add(session.pid)
     for pid in sorted(waiters):
-        root = by_pid.get(pid, facts.Session(pid))
+        root = by_pid.get(pid, RunningStatement(pid))
         if root.blocked_by:
             continue
         blocked: set[int] = set()
@@ -83,9 +84,9 @@ def blocking_chains(sessions: Sequence[facts.Session]) -> Iterator[Finding]:
         )
 
 
-def idle_transactions(sessions: Iterable[facts.Session]) -> Iterator[Finding]:
+def idle_transactions(sessions: Iterable[RunningStatement]) -> Iterator[Finding]:
     for session in sessions:
-        if session.state != "idle in transaction" or (session.state_seconds or 0) < IDLE_SECONDS:
+        if session.state != "idle in transaction" or (session.age_seconds or 0) < IDLE_SECONDS:
             continue
         is_backup = (session.application or "").startswith(_BACKUP_APPLICATIONS)
         yield Finding(
@@ -96,7 +97,7 @@ def idle_transactions(sessions: Iterable[facts.Session]) -> Iterator[Finding]:
             fix="A running backup holds its snapshot this way. Wait for it to finish."
             if is_backup
             else "Make the application commit or roll back, and set idle_in_transaction_session_timeout.",
-            evidence={**_session_evidence(session), "idleSeconds": _rounded(session.state_seconds)},
+            evidence={**_session_evidence(session), "idleSeconds": _rounded(session.age_seconds)},
             sql=None if is_backup else f"SELECT pg_terminate_backend({session.pid});",
             database=session.database,
             query=session.query,

@@ -8,6 +8,7 @@ from typing import Any
 from matriarch.common.insights import Inspection, Topic
 from matriarch.insights.postgresql.health_collectors import CLIENTS, read_connection_limits
 from matriarch.insights.postgresql.integrity import inspect_integrity
+from matriarch.insights.postgresql.locked import LOCKED_TABLES
 from matriarch.insights.postgresql.reader import (
     USER_SCHEMA,
     list_databases,
@@ -42,19 +43,16 @@ _CONNECTIONS = f"""
 
 # Measuring a relation opens it, which takes memory in the backend and waits for exclusive locks. Therefore estimates
 # select the largest relations, and only those that are not locked are measured.
-_LOCKED = """
-    locked AS MATERIALIZED (
-        SELECT coalesce(indrelid, relation) AS oid FROM pg_locks LEFT JOIN pg_index ON indexrelid = relation
-        WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL
-          AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
-"""
+_LOCKED = f"locked AS MATERIALIZED ({LOCKED_TABLES})"
 _TABLE_COLUMNS = (
     *("database", "table", "sizeBytes", "indexBytes", "estimatedRows", "deadRows", "sequentialScans"),
-    "sinceVacuumSeconds",
+    *("sinceVacuumSeconds", "sinceAnalyzeSeconds", "vacuum", "locked"),
 )
+_OPTION = "coalesce(options ->> '{0}', current_setting('{0}'))::float8"
 _TABLES = f"""
     WITH {_LOCKED}, largest AS MATERIALIZED (
-        SELECT c.oid, c.reltuples, c.relpages::bigint + coalesce(toast.relpages, 0) AS pages, count(*) OVER () AS total
+        SELECT c.oid, c.reltuples, c.reloptions, c.relpages::bigint + coalesce(toast.relpages, 0) AS pages,
+               count(*) OVER () AS total
         FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         LEFT JOIN pg_class toast ON toast.oid = c.reltoastrelid
         WHERE c.relkind IN ('r', 'm') AND {USER_SCHEMA}
@@ -68,8 +66,20 @@ _TABLES = f"""
            pg_stat_get_dead_tuples(oid), pg_stat_get_numscans(oid),
            extract(epoch FROM now() - greatest(pg_stat_get_last_vacuum_time(oid),
                                                pg_stat_get_last_autovacuum_time(oid)))::bigint,
-           total
-    FROM largest
+           extract(epoch FROM now() - greatest(pg_stat_get_last_analyze_time(oid),
+                                               pg_stat_get_last_autoanalyze_time(oid)))::bigint,
+           CASE WHEN pg_is_in_recovery() THEN NULL
+                WHEN oid IN (SELECT relid FROM pg_stat_progress_vacuum WHERE datname = current_database())
+                THEN 'running'
+                WHEN NOT (current_setting('autovacuum')::bool
+                          AND coalesce(options ->> 'autovacuum_enabled', 'on')::bool)
+                THEN 'off'
+                WHEN pg_stat_get_dead_tuples(oid) > {_OPTION.format("autovacuum_vacuum_threshold")}
+                     + greatest(reltuples, 0) * {_OPTION.format("autovacuum_vacuum_scale_factor")} THEN 'due'
+                ELSE 'ok' END,
+           oid IN (TABLE locked), total
+    FROM largest,
+         LATERAL (SELECT jsonb_object_agg(option_name, option_value) FROM pg_options_to_table(reloptions)) o (options)
 """
 _INDEX_COLUMNS = ("database", "index", "sizeBytes", "table", "columns", "scans", "unique", "valid")
 _INDEXES = f"""

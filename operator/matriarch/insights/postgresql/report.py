@@ -63,7 +63,7 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
 
     findings = _worst_first([*health, *_limit_findings(_worst_first(findings), analysis.notes)])
     return Report(
-        now, "postgresql", workload.window_seconds, tuple(findings), _queries(workload), tuple(analysis.notes)
+        now, "postgresql", workload.window_seconds, tuple(findings), query_stats(workload), tuple(analysis.notes)
     ).with_skipped(skipped)
 
 
@@ -145,7 +145,7 @@ def _limit_findings(findings: Sequence[Finding], notes: list[str]) -> list[Findi
     return kept
 
 
-def _queries(workload: Workload) -> tuple[QueryStats, ...]:
+def query_stats(workload: Workload) -> tuple[QueryStats, ...]:
     return tuple(
         QueryStats(
             one.id,

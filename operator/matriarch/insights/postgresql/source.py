@@ -1,6 +1,7 @@
 """The `Source` of a PostgreSQL instance.
 
-The resident monitor only samples. The analysis is imported on first use, which is normally in another process.
+The resident monitor only samples and lists running statements. The analysis is imported on first use, which is
+normally in another process.
 """
 
 from __future__ import annotations
@@ -14,11 +15,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from matriarch.common.activity import Activity, Cancellation, QueryList
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
 from matriarch.insights.history import HistoryStore, Key, Usage
 from matriarch.insights.postgresql import statistics
+from matriarch.insights.postgresql.activity import cancel_statement, read_activity
+from matriarch.insights.postgresql.reader import open_reader
 from matriarch.insights.postgresql.server import Server
+from matriarch.insights.postgresql.traffic import Traffic
 
 if TYPE_CHECKING:
     from matriarch.common.forecast import Forecasts
@@ -58,6 +63,7 @@ class PostgresSource:
         self._server = server
         self._extra_metrics = extra_metrics or ExtraMetrics
         self._clock = clock
+        self._traffic = Traffic(server)
         self._counters: dict[str, tuple[float, float]] = {}
         self._statements_time = self._indexes_time = -math.inf
         self._mean_query_ms: float | None = None
@@ -67,6 +73,7 @@ class PostgresSource:
         now, server = self._clock(), self._server
         async with statistics.transaction(server.connect, server.statistics_database) as connection:
             metrics = await statistics.read_metrics(connection)
+            transactions_per_second = await self._traffic.transactions_per_second(connection, now)
             if abs(now - self._statements_time) >= STATEMENT_SECONDS:
                 self._statements_time = now
                 self._database_bytes = await statistics.read_database_bytes(connection, server)
@@ -82,7 +89,7 @@ class PostgresSource:
         point = MetricPoint(
             now,
             server.instance,
-            transactions_per_second=self._rate("transactions", metrics.pop("transactions"), now),
+            transactions_per_second=transactions_per_second,
             errors_per_second=self._rate("errors", extra.errors, now),
             connection_failures_per_second=self._rate("connection failures", extra.connection_failures, now),
             mean_query_ms=self._mean_query_ms,
@@ -119,6 +126,20 @@ class PostgresSource:
 
         return await inspect(self._server, topic)
 
+    async def queries(self, seconds: int) -> QueryList:
+        from matriarch.insights.postgresql.query_list import list_queries
+
+        return await list_queries(self._server, self.store, self._clock(), seconds)
+
+    async def activity(self) -> Activity:
+        async with open_reader(self._server.connect, self._server.statistics_database, []) as reader:
+            return await read_activity(reader, self._server.instance)
+
+    async def cancel(self, statement_id: str) -> Cancellation:
+        async with open_reader(self._server.connect, self._server.statistics_database, []) as reader:
+            (await read_activity(reader, self._server.instance)).cancellable(statement_id)
+            return await cancel_statement(reader, self._server.instance, statement_id)
+
     async def _sample_statements(self, connection: Connection, now: float) -> None:
         self._mean_query_ms = None
         try:
@@ -126,8 +147,11 @@ class PostgresSource:
         except Refused:  # The report explains what is missing.
             return
         changes = await asyncio.to_thread(self.store.record_statements, self._server.instance, snapshot)
-        if calls := sum(change.calls for change in changes.values()):
-            self._mean_query_ms = sum(change.total_ms for change in changes.values()) / calls
+        keys = await self._traffic.application_statements(
+            connection, {key: each.calls for key, each in changes.items()}
+        )
+        if keys:
+            self._mean_query_ms = sum(changes[key].total_ms for key in keys) / sum(changes[key].calls for key in keys)
         busiest = sorted(changes, key=lambda key: -changes[key].total_ms)[:TEXTS_PER_SNAPSHOT]
         if unknown := await asyncio.to_thread(self.store.without_text, busiest, now):
             texts = await statistics.read_texts(connection, self._server, set(unknown))

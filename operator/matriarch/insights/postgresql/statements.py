@@ -14,15 +14,6 @@ from matriarch.postgres.sql import literal
 
 MAX_SHOWN_LENGTH = 4000
 
-_SESSION_COMMANDS = re.compile("begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate")
-_MONITORING = re.compile(
-    r"""\b(?:from|join)\s+(?:pg_catalog\.|information_schema\.|(?:\S+\.)?pg_(?:stat|class|index|database|namespace|
-        attribute|constraint|locks|settings|extension|proc|roles|replication|sequence|type|prepared|depend|ls_))
-      | \bpg_(?:is_in_recovery|has_role|database_size)\b | hypopg
-      | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting)\(
-      | ^DO\ LANGUAGE\ "plpgsql"\ """,
-    re.IGNORECASE | re.VERBOSE,
-)
 _TYPED_LITERAL = re.compile(
     r"\b(interval|date|timestamptz|(?:timestamp|time)(?: with(?:out)? time zone)?|uuid|jsonb?|inet|numeric) (\$\d+)",
     re.IGNORECASE,
@@ -53,11 +44,6 @@ class Statement:
         """Return the fields with which a Finding refers to this statement."""
         plan = self.plan.render() if self.plan else None
         return {"database": self.database, "query_id": self.id, "query": self.shown_text, "plan": plan}
-
-
-def is_workload(text: str) -> bool:
-    """Return False for session control, and for catalog queries such as those of Matriarch and other monitors."""
-    return not _SESSION_COMMANDS.fullmatch(command(text)) and not _MONITORING.search(text)
 
 
 def keywords(text: str) -> set[str]:

@@ -12,6 +12,8 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.insights.history import Counters, Key, Limits, Snapshot, StatementText, Usage
+from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
+from matriarch.insights.postgresql.own_work import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.postgresql.server import Connect, Server
 
 if TYPE_CHECKING:
@@ -28,10 +30,10 @@ SET LOCAL statement_timeout = '5s'; SET LOCAL lock_timeout = '1s';
 SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL jit = off;
 SET LOCAL standard_conforming_strings = on; SET LOCAL search_path = pg_catalog, pg_temp"""
 
-_METRICS = """
-SELECT (SELECT sum(numbackends)::int - 1 FROM pg_stat_database) AS connections,
+_METRICS = f"""
+SELECT (SELECT count(*)::int FROM pg_stat_activity
+         WHERE {CLIENT_SESSION} AND NOT {OWN_SESSION} AND pid <> pg_backend_pid()) AS connections,
        current_setting('max_connections')::int AS max_connections,
-       (SELECT sum(xact_commit + xact_rollback)::bigint FROM pg_stat_database) AS transactions,
        (SELECT max(age(datfrozenxid)) FROM pg_database) AS transaction_id_age,
        (SELECT coalesce(max(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END
                             - restart_lsn), 0)::bigint
@@ -40,7 +42,8 @@ SELECT (SELECT sum(numbackends)::int - 1 FROM pg_stat_database) AS connections,
             WHEN pg_last_wal_receive_lsn() <= pg_last_wal_replay_lsn()
                  AND EXISTS (SELECT FROM pg_stat_wal_receiver) THEN 0
             WHEN pg_last_xact_replay_timestamp() IS NOT NULL
-            THEN greatest(extract(epoch FROM now() - pg_last_xact_replay_timestamp()), 0) END::float8 AS lag_seconds"""
+            THEN greatest(extract(epoch FROM now() - pg_last_xact_replay_timestamp()), 0) END::float8 AS lag_seconds
+"""  # noqa: S608 - constants only
 
 _DATABASES = """
 SELECT datname FROM pg_database
@@ -80,7 +83,7 @@ SELECT current_setting('max_connections')::int - current_setting('superuser_rese
        current_setting('autovacuum_freeze_max_age')::int"""
 
 # Each read takes an entry in the shared lock table, which is why only the 500 smallest ranges are read.
-FULLEST_SEQUENCES = """
+FULLEST_SEQUENCES = f"""
 WITH ranges AS MATERIALIZED (
     SELECT seqrelid, seqmin::numeric,
            least(seqmax, min(CASE atttypid WHEN 21 THEN 32767 WHEN 23 THEN 2147483647 END)) AS maximum
@@ -88,13 +91,13 @@ WITH ranges AS MATERIALIZED (
       LEFT JOIN pg_catalog.pg_depend d ON classid = c.tableoid AND objid = seqrelid AND deptype IN ('a', 'i')
       LEFT JOIN pg_catalog.pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
      WHERE NOT seqcycle AND seqincrement > 0 AND relpersistence = 'p'
-       AND pg_catalog.has_sequence_privilege(seqrelid, 'SELECT')
+       AND pg_catalog.has_sequence_privilege(seqrelid, 'SELECT') AND seqrelid NOT IN ({LOCKED_SEQUENCES})
      GROUP BY seqrelid, seqmin, seqmax ORDER BY maximum, seqrelid LIMIT 500),
 uses AS MATERIALIZED (
     SELECT seqrelid, pg_catalog.pg_sequence_last_value(seqrelid) - seqmin AS used,
            nullif(maximum - seqmin, 0) AS capacity FROM ranges)
 SELECT seqrelid::regclass::text AS sequence, used, capacity
-  FROM uses ORDER BY used / capacity DESC NULLS LAST, seqrelid LIMIT 10"""
+  FROM uses ORDER BY used / capacity DESC NULLS LAST, seqrelid LIMIT 10"""  # noqa: S608 - constants only
 
 
 @asynccontextmanager

@@ -18,8 +18,9 @@ from matriarch.insights.history import (
     StatementText,
     add_counters,
 )
+from matriarch.insights.postgresql.own_work import is_workload
 from matriarch.insights.postgresql.server import Server
-from matriarch.insights.postgresql.statements import Statement, is_workload
+from matriarch.insights.postgresql.statements import Statement
 from matriarch.insights.postgresql.statistics import read_snapshot, read_texts
 from matriarch.insights.redact import redact
 
@@ -52,9 +53,11 @@ class _Stored:
     texts: dict[Key, StatementText]
 
 
-async def read_workload(connection: Connection, server: Server, store: HistoryStore, now: float) -> Workload:
-    start = now - WINDOW_SECONDS
-    start -= start % min(STATEMENT_STEPS)
+async def read_workload(
+    connection: Connection, server: Server, store: HistoryStore, now: float, seconds: int = WINDOW_SECONDS
+) -> Workload:
+    start = now - seconds
+    start -= start % min(step for step, kept in STATEMENT_STEPS.items() if seconds <= kept)
     # The history comes first. Against a newer baseline, the live counters would look as if they had been reset.
     stored = await asyncio.to_thread(_read_history, store, server.instance, start, now)
     notes = [f"The history is not available: {store.error}."] if store.error else []
@@ -66,7 +69,7 @@ async def read_workload(connection: Connection, server: Server, store: HistorySt
         notes.append("Only this role's own queries were analyzed. Grant it pg_monitor to include those of other roles.")
 
     baseline, first_time = stored.baseline, stored.first_time or now
-    is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < start
+    is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < max(start, now - HOUR)
     if baseline is None or now - baseline.time > MIN_HISTORY_SECONDS or is_too_short:
         add_counters(recent := stored.recent_on_peers, snapshot.statements)
         day, previous, window = recent, {}, now - snapshot.reset_time
@@ -102,7 +105,7 @@ def _read_history(store: HistoryStore, instance: str, start: float, now: float) 
     for _ in range(3):  # The monitor may store a snapshot between these reads.
         stored = _Stored(
             store.last_snapshot(instance),
-            store.first_statement_time(instance),
+            store.first_statement_time(instance) if now - start < 2 * HOUR else store.statements_begin(now),
             store.statements(start),
             store.statements(start, without_instance=instance),
             store.statements(now - DAY),

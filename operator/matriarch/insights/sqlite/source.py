@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from matriarch.common.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Unavailable
 from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
@@ -67,6 +68,15 @@ class SqliteSource:
         from matriarch.insights.sqlite.inspections import inspect
 
         return await self._in_thread(lambda reader: inspect(reader, topic))
+
+    async def queries(self, seconds: int) -> QueryList:
+        return QueryList(time.time(), 0, notes=("SQLite keeps no statement statistics.",))
+
+    async def activity(self) -> Activity:
+        raise sqlite_has_no_activity()
+
+    async def cancel(self, statement_id: str) -> Cancellation:
+        raise sqlite_has_no_activity()
 
     def _measure(self) -> MetricPoint:
         require_file(self._path)

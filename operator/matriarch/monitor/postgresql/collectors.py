@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import asyncpg
 
 from matriarch.common.exposition import Metrics
+from matriarch.insights.postgresql.locked import LOCKED_TABLES
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,12 +198,12 @@ DATABASE_SIZES = Collector(
 )
 
 # The sizes of a table that is locked exclusively are left out, because reading them would wait for the lock.
+# With the parameter false, all sizes are.
 TABLES = Collector(
     "pg_stat_user_tables",
     "One of the largest tables",
     f"""WITH largest AS MATERIALIZED (
-            SELECT oid, oid NOT IN (SELECT relation FROM pg_locks
-                                     WHERE mode = 'AccessExclusiveLock' AND relation IS NOT NULL) AS unlocked
+            SELECT oid, $1 AND oid NOT IN ({LOCKED_TABLES}) AS unlocked
               FROM pg_class
              WHERE relkind IN ('r', 'm') AND relpersistence <> 't'
                AND relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)
@@ -214,7 +215,8 @@ TABLES = Collector(
                coalesce(extract(epoch FROM last_analyze), 0) AS last_analyze,
                coalesce(extract(epoch FROM last_autoanalyze), 0) AS last_autoanalyze,
                CASE WHEN unlocked THEN pg_table_size(relid) END AS table_size_bytes,
-               CASE WHEN unlocked THEN pg_indexes_size(relid) END AS index_size_bytes
+               CASE WHEN unlocked THEN pg_indexes_size(relid) END AS index_size_bytes,
+               CASE WHEN NOT unlocked THEN 1 END AS size_skipped
           FROM largest, LATERAL (SELECT * FROM pg_stat_all_tables WHERE relid = oid OFFSET 0) statistics""",
     ("datname", "schemaname", "relname"),
     _TABLE_COUNTERS,

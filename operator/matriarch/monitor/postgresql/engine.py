@@ -9,6 +9,7 @@ from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import ExtraMetrics, PostgresSource
 from matriarch.monitor import container
 from matriarch.monitor.postgresql.connections import STATISTICS_DATABASE, connect
+from matriarch.monitor.postgresql.cpu import postgres_cpu_seconds
 from matriarch.monitor.postgresql.error_counters import read_error_counts
 from matriarch.monitor.postgresql.exporter import Exporter
 from matriarch.monitor.settings import Settings
@@ -41,7 +42,7 @@ class PostgresEngine:
             volume_used_bytes=used,
             volume_bytes=size,
             memory_bytes=container.memory_bytes(),
-            cpu_seconds=container.cpu_seconds(),
+            cpu_seconds=postgres_cpu_seconds(self._config.socket_directory, self._config.postgres_port),
             errors=sum(counts.errors.values()) if counts else None,
             connection_failures=sum(counts.connection_failures.values()) if counts else None,
         )

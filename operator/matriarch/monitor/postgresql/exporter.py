@@ -11,6 +11,9 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterator
+from typing import NamedTuple
+
+import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.exposition import Metrics
@@ -28,9 +31,10 @@ log = logging.getLogger(__name__)
 
 # In seconds.
 SERVER_TIMEOUT = 5.0
+COLLECTOR_TIMEOUT = 2.0
 BACKGROUND_WAIT = 0.3
 SIZES_MAX_AGE = 30.0
-SIZES_TIMEOUT = 30.0
+SIZES_TIMEOUT = 15.0  # for each database
 CUSTOM_MAX_AGE = 10.0
 
 MAX_TABLE_DATABASES = 5
@@ -39,18 +43,28 @@ _TABLE_DATABASES = f"""SELECT datname FROM pg_database
       AND datname <> '{STATISTICS_DATABASE}' ORDER BY datname <> $1, oid LIMIT {MAX_TABLE_DATABASES}"""  # noqa: S608
 
 
+class _Step(NamedTuple):
+    collector: str
+    database: str = ""
+
+
+class _Failure(NamedTuple):
+    cause: str  # one of a few words, for a label
+    message: str
+
+
 class Exporter:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._latency = QueryLatency()
         self._sizes = Cached(self._collect_sizes, SIZES_MAX_AGE)
         self._custom = Cached(self._collect_custom, CUSTOM_MAX_AGE)
-        self._failures: dict[str, str] = {}
+        self._failures: dict[_Step, _Failure] = {}
         """The error of each step that failed at its last attempt."""
 
     async def collect(self) -> Metrics:
         started, metrics = time.monotonic(), Metrics()
-        with self._attempt("the server"):
+        with self._attempt("server"):
             async with asyncio.timeout(SERVER_TIMEOUT), session(self._settings.config) as connection:
                 await self._collect_server(metrics, connection)
         is_up = "pg_static" in metrics.families
@@ -63,9 +77,12 @@ class Exporter:
         if counts := read_error_counts(self._settings.config.socket_directory):
             counts.add_to(metrics)
         add_certificate_expiry(metrics, self._settings.config.tls_directory)
-        has_failed = any(not step.startswith("the query ") for step in self._failures)
+        failed = {step: each for step, each in self._failures.items() if not step.collector.startswith("the query ")}
+        for step, failure in failed.items():
+            labels = {"collector": step.collector, "datname": step.database, "cause": failure.cause}
+            metrics.add("matriarch_collector_skipped", "A built-in collector that could not run.", 1, labels)
         metrics.add("pg_up", "Whether PostgreSQL accepts the monitor's connection and answers.", is_up)
-        metrics.add("pg_exporter_last_scrape_error", "Whether a built-in collector failed.", has_failed)
+        metrics.add("pg_exporter_last_scrape_error", "Whether a built-in collector failed.", bool(failed))
         metrics.add("pg_exporter_last_scrape_duration_seconds", "Duration of this scrape.", time.monotonic() - started)
         for name, result in (custom or {}).items():
             self._add_custom(metrics, name, result)
@@ -77,7 +94,7 @@ class Exporter:
         metrics.add("pg_static", "PostgreSQL's version.", 1, {"version": version, "short_version": short_version})
         for collector in collectors.SERVER_COLLECTORS:
             with self._attempt(collector.prefix):
-                collector.add_rows(metrics, await connection.fetch(collector.sql))
+                collector.add_rows(metrics, await connection.fetch(collector.sql, timeout=COLLECTOR_TIMEOUT))
         with self._attempt("pg_settings"):
             collectors.add_settings(metrics, await connection.fetch(collectors.SETTINGS_SQL))
         with self._attempt("pg_stat_statements"):
@@ -85,17 +102,23 @@ class Exporter:
 
     async def _collect_sizes(self) -> Metrics:
         config, metrics = self._settings.config, Metrics()
-        with self._attempt("sizes and tables"):
-            async with asyncio.timeout(SIZES_TIMEOUT):
-                async with session(config) as connection:
-                    databases = await connection.fetch(_TABLE_DATABASES, config.database)
-                    collectors.DATABASE_SIZES.add_rows(metrics, await connection.fetch(collectors.DATABASE_SIZES.sql))
-                for (database,) in databases:
-                    async with session(config, database) as connection:
-                        collectors.TABLES.add_rows(metrics, await connection.fetch(collectors.TABLES.sql))
-                if (config.database,) in map(tuple, databases):
-                    async with session(config, config.database, INSIGHTS_ROLE) as connection:
-                        SEQUENCES.add_rows(metrics, await connection.fetch(SEQUENCES.sql))
+        databases = [config.database]
+        with self._attempt(collectors.DATABASE_SIZES.prefix):
+            async with asyncio.timeout(SIZES_TIMEOUT), session(config) as connection:
+                databases = [name for (name,) in await connection.fetch(_TABLE_DATABASES, config.database)]
+                collectors.DATABASE_SIZES.add_rows(metrics, await connection.fetch(collectors.DATABASE_SIZES.sql))
+        self._failures = {step: each for step, each in self._failures.items() if step.database in ("", *databases)}
+        for database in databases:
+            with self._attempt(collectors.TABLES.prefix, database):
+                async with asyncio.timeout(SIZES_TIMEOUT), session(config, database) as connection:
+                    await _add_tables(metrics, connection)
+        if config.database in databases:
+            with self._attempt(SEQUENCES.prefix, config.database):
+                async with (
+                    asyncio.timeout(SIZES_TIMEOUT),
+                    session(config, config.database, INSIGHTS_ROLE) as connection,
+                ):
+                    SEQUENCES.add_rows(metrics, await connection.fetch(SEQUENCES.sql))
         return metrics
 
     async def _collect_custom(self) -> dict[str, Metrics | None]:
@@ -121,20 +144,35 @@ class Exporter:
         metrics.add("matriarch_custom_query_failed", "Whether a user's query failed.", not is_added, {"query": name})
 
     @contextlib.contextmanager
-    def _attempt(self, step: str) -> Iterator[None]:
+    def _attempt(self, collector: str, database: str = "") -> Iterator[None]:
         """Continue after a step that fails, and log its error unless it is the same as last time."""
+        step = _Step(collector, database)
         try:
             yield
         except (*DATABASE_ERRORS, ValueError, OverflowError) as error:
-            message = _explain(error)
-            if self._failures.get(step) != message:
-                log.warning("cannot export the metrics of %s: %s", step, message)
-            self._failures[step] = message
+            failure = _explain(error)
+            if self._failures.get(step) != failure:
+                log.warning("cannot export the metrics of %s: %s", " in ".join(filter(None, step)), failure.message)
+            self._failures[step] = failure
         else:
             self._failures.pop(step, None)
 
 
-def _explain(error: Exception) -> str:
+async def _add_tables(metrics: Metrics, connection: Connection) -> None:
+    """The second attempt sees a lock that was taken during the first. The third measures no sizes."""
+    for with_sizes in (True, True, False):
+        try:
+            return collectors.TABLES.add_rows(metrics, await connection.fetch(collectors.TABLES.sql, with_sizes))
+        except (asyncpg.LockNotAvailableError, asyncpg.QueryCanceledError):
+            if not with_sizes:
+                raise
+    return None
+
+
+def _explain(error: Exception) -> _Failure:
     if isinstance(error, FileNotFoundError | ConnectionRefusedError):
-        return "PostgreSQL is not running"
-    return "it took too long" if isinstance(error, TimeoutError) else safe_error_text(error)
+        return _Failure("unavailable", "PostgreSQL is not running")
+    if isinstance(error, TimeoutError):
+        return _Failure("timeout", "it took too long")
+    causes = {"55P03": "locked", "57014": "timeout", "42501": "permission"}
+    return _Failure(causes.get(getattr(error, "sqlstate", ""), "error"), safe_error_text(error))

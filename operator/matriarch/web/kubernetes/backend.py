@@ -8,11 +8,12 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from typing import TypeVar
 
 from aiohttp import web
 
 from matriarch import __version__
-from matriarch.common import pki
+from matriarch.common.activity import QUERIES_PATH, Activity, Cancellation, QueryList
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.forecast import FORECAST_PATH, Forecasts
 from matriarch.common.insights import History, Inspection, Report, Topic
@@ -20,16 +21,17 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.config import Connection
 from matriarch.kube.errors import Conflict, Forbidden, WebhookUnavailable
-from matriarch.postgres.monitoring import TOKEN_KEY
 from matriarch.resources import names
 from matriarch.resources.members import members, owner_of
 from matriarch.web import models, responses
 from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.callers import bearer, token_namespace
 from matriarch.web.errors import Unauthorized
-from matriarch.web.kubernetes import backups, clusters, events, lookup, operations, recovery
-from matriarch.web.kubernetes.monitors import MonitorReader, Monitors, QueryTextAccess
+from matriarch.web.kubernetes import activity, backups, clusters, events, lookup, operations, recovery
+from matriarch.web.kubernetes.monitors import MonitorReader, Monitors, query_text_access
 from matriarch.web.requests import ResourceRequest
+
+WithText = TypeVar("WithText", Report, QueryList)
 
 MANAGER = "matriarch-web"
 CALL_TIMEOUT = 10.0  # timeout of one call to the API server, in seconds
@@ -108,6 +110,7 @@ class KubernetesBackend:
                 "restore": await may("create", "Restore") and await may("list", "Backup"),
                 "promote": operate,
                 "sync": operate,
+                "cancel": operate,
             }
 
     async def overview(self, selection: Selection) -> models.Overview:
@@ -191,20 +194,34 @@ class KubernetesBackend:
         return await self.monitors.read(Forecasts, await self._get_cluster(selection), FORECAST_PATH)
 
     async def report(self, selection: Selection) -> Report:
-        async with self._client() as kube:
-            namespace, name = await self._resolve(kube, selection)
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
-            secret = None
-            with suppress(Forbidden):
-                cluster = await lookup.get_owner(kube, cluster, clusters.leader(cluster))
-                secret = await kube.get("Secret", namespace, names.insights_secret(cluster["metadata"]["name"]))
-        token, ca = pki.text(secret, TOKEN_KEY), pki.text(secret, "ca.crt")
-        if token and ca:
-            return await self.monitors.read(Report, cluster, "/v1/report", QueryTextAccess(token, ca))
-        return (await self.monitors.read(Report, cluster, "/v1/report")).without_query_text()
+        return await self._read_with_query_text(Report, selection, "/v1/report")
+
+    async def queries(self, selection: Selection, period: str) -> QueryList:
+        return await self._read_with_query_text(QueryList, selection, f"{QUERIES_PATH}?range={period}")
+
+    async def activity(self, selection: Selection) -> Activity:
+        cluster = await self._get_cluster(selection)
+        async with self.open_client() as kube:
+            return await activity.list_activity(kube, self.monitors, cluster)
+
+    async def cancel(self, selection: Selection, statement_id: str) -> Cancellation:
+        cluster = await self._get_cluster(selection)
+        async with self.open_client() as kube:
+            return await activity.cancel(kube, self.monitors, cluster, statement_id)
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
         return await self.monitors.read(Inspection, await self._get_cluster(selection), f"/v1/inspect/{topic}")
+
+    async def _read_with_query_text(self, kind: type[WithText], selection: Selection, path: str) -> WithText:
+        """Read from the primary's monitor, with query text only if the caller may see it."""
+        async with self._client() as kube:
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", *await self._resolve(kube, selection))
+            access = None
+            with suppress(Forbidden):
+                cluster = await lookup.get_owner(kube, cluster, clusters.leader(cluster))
+                access = await query_text_access(kube, cluster)
+        document = await self.monitors.read(kind, cluster, path, access)
+        return document if access else document.without_query_text()
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[Kube]:

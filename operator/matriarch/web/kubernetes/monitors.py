@@ -1,4 +1,4 @@
-"""Read insights from the monitor in a cluster's primary Pod.
+"""Read insights from the monitors in a cluster's Pods.
 
 The Pod's address comes from the DatabaseCluster's status, which a user may be able to write. So only IP addresses that
 a Pod can have are called, on fixed ports and paths and without redirects. A response is bounded, and only the fields of
@@ -16,10 +16,12 @@ from typing import Any, Protocol, TypeVar
 
 import aiohttp
 
+from matriarch.common import pki
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
-from matriarch.kube.client import Object
-from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER
+from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Forbidden
+from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
 from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 from matriarch.web.kubernetes import clusters
@@ -39,9 +41,27 @@ class QueryTextAccess:
     ca: str
 
 
+async def query_text_access(kube: Kube, cluster: Object) -> QueryTextAccess | None:
+    """Return None if the caller may not read the Secret, or if it does not exist yet."""
+    metadata = cluster["metadata"]
+    try:
+        secret = await kube.get("Secret", metadata["namespace"], names.insights_secret(metadata["name"]))
+    except Forbidden:
+        return None
+    token, ca = pki.text(secret, TOKEN_KEY), pki.text(secret, "ca.crt")
+    return QueryTextAccess(token, ca) if token and ca else None
+
+
 class MonitorReader(Protocol):
-    async def read(self, kind: type[T], cluster: Object, path: str, access: QueryTextAccess | None = None) -> T:
-        """Return the document at `path` of the primary's monitor. Raises MatriarchError."""
+    async def read(
+        self,
+        kind: type[T],
+        cluster: Object,
+        path: str,
+        access: QueryTextAccess | None = None,
+        instance: str | None = None,
+    ) -> T:
+        """Return the document at `path` of an instance's monitor, by default the primary's. Raises MatriarchError."""
 
 
 def pod_host(address: str, *, allow_loopback: bool = False) -> str | None:
@@ -64,9 +84,16 @@ class Monitors:
     queries_port: int = QUERIES_PORT
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOTS))
 
-    async def read(self, kind: type[T], cluster: Object, path: str, access: QueryTextAccess | None = None) -> T:
+    async def read(
+        self,
+        kind: type[T],
+        cluster: Object,
+        path: str,
+        access: QueryTextAccess | None = None,
+        instance: str | None = None,
+    ) -> T:
         """Return the document at `path`, over TLS if `access` is given. Raises Unavailable."""
-        instance, host = self._primary(cluster)
+        instance, host = self._locate(cluster, instance)
         try:
             async with self.slots, asyncio.timeout(TIMEOUT):
                 status, body = await self._get(cluster, instance, host, path, access)
@@ -84,12 +111,14 @@ class Monitors:
             raise _unavailable(instance, "sent an invalid or oversized response") from None
         raise _unavailable(instance, f"reports: {message.rstrip('.')}")
 
-    def _primary(self, cluster: Object) -> tuple[str, str]:
-        primary = clusters.leader(cluster)
+    def _locate(self, cluster: Object, chosen: str | None) -> tuple[str, str]:
+        target = chosen or clusters.leader(cluster)
         for instance in status_of(cluster).get("instanceStatuses") or ():
             host = pod_host(instance.get("address") or "", allow_loopback=self.allow_loopback)
-            if instance["name"] == primary and host is not None:
+            if instance["name"] == target and host is not None:
                 return instance["name"], host
+        if chosen:
+            raise _unavailable(chosen, "has no Pod address")
         name = cluster["metadata"]["name"]
         raise Unavailable(f"{name} has no primary with a Pod address yet: retry when it is ready.", reason="NoPrimary")
 

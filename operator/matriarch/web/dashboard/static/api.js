@@ -15,6 +15,9 @@ export const permissions = (cluster) => poll(clusterPath("permissions", cluster)
 export const metrics = (cluster, seconds) =>
   poll(clusterPath("metrics", cluster, { seconds }), seconds > 3600 ? 60_000 : 10_000);
 export const insights = (cluster, intervalMs = 15_000) => poll(clusterPath("insights", cluster), intervalMs);
+export const queries = (cluster, range) => poll(clusterPath("queries", cluster, { range }), 15_000);
+export const activity = (cluster) => poll(clusterPath("activity", cluster), 2000);
+export const inspection = (cluster, topic) => poll(clusterPath(`inspect/${topic}`, cluster), 30_000);
 export const forecast = (cluster) => poll(clusterPath("forecast", cluster), 60_000);
 export const backups = (cluster) => poll(clusterPath("backup", cluster, { action: "list", limit: BACKUP_LIMIT }), 5000);
 export const backupHealth = (cluster) => poll(clusterPath("backup", cluster, { action: "health" }), 15_000);
@@ -30,5 +33,6 @@ export function fleet(namespace) {
   return resource;
 }
 
+export const cancel = (cluster, id) => request(clusterPath("activity/cancel", cluster), { id });
 export const promote = (cluster, nodeId) => request(clusterPath("replication/promote", cluster), { nodeId });
 export const startBackupOrRestore = (cluster, body) => request(clusterPath("backup", cluster), body);

@@ -13,6 +13,7 @@ import * as format from "./core/format.js";
 import { staleResources } from "./core/poll.js";
 import { clusterLink, fleetLink } from "./core/router.js";
 import { theme, token } from "./core/session.js";
+import { activityPage } from "./pages/activity.js";
 import { backupsPage } from "./pages/backups.js";
 import { eventsPage } from "./pages/events.js";
 import { findingsPage } from "./pages/findings.js";
@@ -22,12 +23,15 @@ import { migrationsPage } from "./pages/migrations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queriesPage } from "./pages/queries.js";
 import { signOut } from "./pages/sign-in.js";
+import { tablesPage } from "./pages/tables.js";
 
 // A page is a function of {cluster, overview, params, session}. Its key here is also its URL, its label and its icon.
 const CLUSTER_PAGES = new Map([
   ["overview", overviewPage],
   ["findings", findingsPage],
+  ["activity", activityPage],
   ["queries", queriesPage],
+  ["tables", tablesPage],
   ["forecasts", forecastsPage],
   ["backups", backupsPage],
   ["migrations", migrationsPage],

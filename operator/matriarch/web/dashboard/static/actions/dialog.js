@@ -2,7 +2,8 @@
 //
 // An action is {label, icon, permission, requirement(context), form(context), start(context, values),
 // success(operation, context)}. `form` returns {fields, confirm}, or {obstacle} if the action is impossible now.
-// An optional `isSupported(context)` hides the button where the action can never work.
+// An optional `isSupported(context)` hides the button where the action can never work. `shortLabel` is for a button
+// in a table row, and `dismissLabel` for the button that closes the confirmation.
 
 import * as api from "../api.js";
 import { meter, notice, stateBadge } from "../components/basics.js";
@@ -32,7 +33,7 @@ export function actionButton(action, context, rowLabel) {
     "button.button",
     attributes,
     icon(isDenied(action, context) ? "lock" : action.icon),
-    rowLabel ? "Restore" : action.label,
+    rowLabel ? action.shortLabel : action.label,
   );
 }
 
@@ -83,7 +84,10 @@ function confirmation() {
   return [
     h("div.stack", fields),
     error && h("div", { key: "error", role: "alert" }, notice("critical", "The request failed.", error.message)),
-    footer("Cancel", h("button.button.primary", { "aria-disabled": String(Boolean(submitting)) }, confirm)),
+    footer(
+      action.dismissLabel ?? "Cancel",
+      h("button.button.primary", { "aria-disabled": String(Boolean(submitting)) }, confirm),
+    ),
   ];
 }
 

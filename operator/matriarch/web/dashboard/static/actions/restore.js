@@ -11,6 +11,7 @@ export const isRestorable = ({ state, suspect }) => state === "Complete" && !sus
 
 export const restoreToCopy = {
   label: "Restore to a copy",
+  shortLabel: "Restore",
   icon: "restore",
   permission: "restore",
   // `matriarch serve` has no second PostgreSQL server to restore to.

@@ -2,6 +2,7 @@
 
 import { announce, h } from "../core/dom.js";
 import { redraw } from "../core/redraw.js";
+import { linkWith } from "../core/router.js";
 import { icon } from "./icons.js";
 
 const KEYWORDS =
@@ -38,6 +39,12 @@ export function codeBlock(name, text, content = text) {
 
 export function sqlBlock(name, sql) {
   return codeBlock(name, sql, highlightSql(sql));
+}
+
+/** The link that expands a statement's row. `key` becomes the URL's `open` parameter. */
+export function queryLink(key, summary, placeholder, open) {
+  const attributes = { href: linkWith({ open: open ? null : key }), "aria-expanded": String(open) };
+  return h("a.query-link", attributes, icon("chevron"), h("code", summary ? highlightSql(summary) : placeholder));
 }
 
 async function copy(event, text) {

@@ -6,6 +6,18 @@ import { clusterLink } from "../core/router.js";
 import { badge, facts, meter, notice } from "./basics.js";
 import { codeBlock, sqlBlock } from "./code.js";
 import { icon } from "./icons.js";
+import { emptyState } from "./states.js";
+
+const BASES = {
+  estimated: "The benefit is the planner's estimate. The query was not run.",
+  unchecked: "The planner has not checked this index. Compare the plans before you keep it.",
+};
+
+export function noFindings({ skipped }) {
+  return skipped.length
+    ? emptyState("warning", "Not everything could be checked", "The checks that ran found nothing.")
+    : emptyState("good", "No findings", "Nothing that was checked needs attention.");
+}
 
 export function findingKey({ id, database, subject }) {
   return [id, database, subject].join("/");
@@ -24,9 +36,9 @@ export function findingTitle({ title, plan }) {
 }
 
 export function findingHeadline(finding) {
-  const { severity, database } = finding;
+  const { severity, database, basis } = finding;
   const title = findingTitle(finding);
-  const kind = [findingKind(finding), database].filter(Boolean).join(" · ");
+  const kind = [findingKind(finding), basis, database].filter(Boolean).join(" · ");
   return [badge(severity, format.words(severity)), h("div", h("strong", title), h("p.muted", kind)), icon("chevron")];
 }
 
@@ -44,14 +56,16 @@ export function findingSummary(cluster, finding) {
 }
 
 /** `extra` is shown below the query. */
-export function findingDetails({ fix, sql, evidence, query, plan }, extra) {
+export function findingDetails({ fix, sql, evidence: all, query, plan, basis }, extra) {
+  const evidence = Object.fromEntries(Object.entries(all).filter(([key]) => !basis || key !== "verified"));
+  const caveat = basis && notice(basis === "unchecked" ? "warning" : "info", `${format.words(basis)}.`, BASES[basis]);
   const { costBefore, costAfter, ...others } = evidence;
   const compared = costBefore > 0 && costAfter != null;
   const measurements = Object.entries(compared ? others : evidence).map(([key, value]) =>
     format.measurement(key, value),
   );
   return [
-    part("Fix", h("p.prose", fix), sql && sqlBlock("fix", sql)),
+    part("Fix", h("p.prose", fix), sql && sqlBlock("fix", sql), caveat),
     measurements.length > 0 && part("Evidence", compared && costComparison(costBefore, costAfter), facts(measurements)),
     (query || extra) && part("Query", query && sqlBlock("query", query), extra),
     plan && part("Plan", codeBlock("plan", plan)),
@@ -64,7 +78,7 @@ function costComparison(before, after) {
     meter(Math.max(0.005, cost / Math.max(before, after)), tone),
     h("strong", format.number(cost)),
   ];
-  return h("div.costs", row("Planner cost now", before, "neutral"), row("With the fix", after, "good"));
+  return h("div.costs", row("Estimated cost now", before, "neutral"), row("With the fix", after, "good"));
 }
 
 export function part(title, ...content) {

@@ -8,6 +8,8 @@ const PATHS = {
   overview: "M1.5 8h3l2-5 3 10 2-5h3",
   findings: "M6 14h4M6 11.5c0-2-2.5-2.5-2.5-5.5a4.5 4.5 0 0 1 9 0c0 3-2.5 3.5-2.5 5.5z",
   queries: "M3 4l4 4-4 4M8.5 12.5h5",
+  activity: `${CIRCLE}M6.75 5.5v5l4-2.5z`,
+  tables: "M2 3h12v10H2zM2 6.5h12M2 9.75h12M6 6.5V13",
   forecasts: "M1.5 12.5l4-4 3 2.5 6-7M10.5 4h4v4",
   backups: "M2 3h12v3H2zM3 6v7h10V6M6.5 8.75h3",
   migrations: "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",

@@ -19,27 +19,32 @@ const CHARTS = [
   { title: "Throughput", note: "transactions per second", field: "transactionsPerSecond", formatValue: format.compact },
   { title: "Query latency", note: "mean", field: "meanQueryMs", formatValue: format.milliseconds, minTop: 0.1 },
   { title: "Connections", note: "clients", field: "connections", formatValue: format.number, minTop: 4 },
+  { title: "CPU", note: "cores used by PostgreSQL", field: "cpuCores", formatValue: format.number, minTop: 0.1 },
   { title: "Replication lag", note: "per replica", field: "lagSeconds", formatValue: format.seconds, minTop: 0.1 },
   { title: "Errors", note: "per second", field: "errorsPerSecond", formatValue: format.number },
   { title: "Storage", note: "database size", field: "databaseBytes", formatValue: format.bytes },
 ];
 
+export function selectedRangeName(params) {
+  return RANGES.has(params.range) ? params.range : DEFAULT_RANGE;
+}
+
 /** Return the length of the selected range in seconds. */
 export function selectedRange(params) {
-  return RANGES.get(params.range) ?? RANGES.get(DEFAULT_RANGE);
+  return RANGES.get(selectedRangeName(params));
+}
+
+export function rangeSelector(params) {
+  const option = (range) => ({ label: range, href: linkWith({ range }), current: range === selectedRangeName(params) });
+  return segmented("Time range", [...RANGES.keys()].map(option));
 }
 
 /** `names` lists the current instances. Those that exist only in the history get the colours after theirs. */
 export function metricsSection(history, params, names) {
   const seconds = selectedRange(params);
-  const options = [...RANGES].map(([label, length]) => ({
-    label,
-    href: linkWith({ range: label }),
-    current: length === seconds,
-  }));
   return h(
     "section.stack.metrics",
-    h("header.row.spread.section-header", h("h2", "Metrics"), segmented("Time range", options)),
+    h("header.row.spread.section-header", h("h2", "Metrics"), rangeSelector(params)),
     withData(history, "metrics", (data) => charts(data, history.updatedAt / 1000, seconds, names)),
   );
 }

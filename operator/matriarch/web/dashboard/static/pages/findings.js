@@ -2,8 +2,9 @@
 
 import * as api from "../api.js";
 import { card, time } from "../components/basics.js";
-import { findingDetails, findingHeadline, findingKey, queryTextNotice } from "../components/finding.js";
-import { emptyState, withData } from "../components/states.js";
+import { findingDetails, findingHeadline, findingKey, noFindings, queryTextNotice } from "../components/finding.js";
+import { notesCard, skippedCard } from "../components/skipped.js";
+import { withData } from "../components/states.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
 import { clusterLink } from "../core/router.js";
@@ -25,19 +26,10 @@ export function findingsPage({ cluster, params }) {
       card(
         "Findings",
         h("span.muted", counts(report.findings), "checked ", time(report.time * 1000)),
-        items.length
-          ? h("ul.list", items)
-          : emptyState("good", "No findings", "Nothing that was checked needs attention."),
+        items.length ? h("ul.list", items) : noFindings(report),
       ),
-      report.notes.length > 0 &&
-        card(
-          "Not checked",
-          null,
-          h(
-            "ul.list",
-            report.notes.map((note) => h("li", h("p", note))),
-          ),
-        ),
+      skippedCard(report.skipped),
+      notesCard(report.notes.slice(0, report.notes.length - report.skipped.length)), // the rest repeat `skipped`
     ];
   });
 }
@@ -51,9 +43,11 @@ function counts(findings) {
 
 function findingItem(cluster, report, finding, open) {
   const hasStatistics = report.queries.some(({ id }) => id === finding.queryId);
+  const { statementId } = finding.evidence;
+  const linkTo = (page, open, text) => h("p", h("a", { href: clusterLink(cluster, page, { open }) }, text));
   const link =
-    hasStatistics &&
-    h("p", h("a", { href: clusterLink(cluster, "queries", { open: finding.queryId }) }, "Show its statistics"));
+    (hasStatistics && linkTo("queries", finding.queryId, "Show its statistics")) ||
+    (statementId && linkTo("activity", statementId, "Show it in Activity"));
   return h(
     "li",
     { key: findingKey(finding) },

@@ -2,11 +2,11 @@
 
 import * as api from "../api.js";
 import { badge, card, describeHealth, notice, stats, table, time } from "../components/basics.js";
-import { findingSummary } from "../components/finding.js";
+import { findingSummary, noFindings } from "../components/finding.js";
 import { icon } from "../components/icons.js";
 import { memberList } from "../components/members.js";
 import { metricsSection, selectedRange } from "../components/metrics.js";
-import { emptyState, errorState, loading } from "../components/states.js";
+import { errorState, loading } from "../components/states.js";
 import { topology } from "../components/topology.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
@@ -118,7 +118,8 @@ function worstFindings(cluster) {
   const all = findings.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, `View all ${findings.length}`);
   const items = findings.slice(0, SHOWN_FINDINGS).map((finding) => findingSummary(cluster, finding));
   if (!data) return card("Findings", null, error ? errorState(error, "findings") : loading("findings"));
-  const incomplete =
-    data.notes.length > 0 && h("a", { href: clusterLink(cluster, "findings") }, "Some checks did not run");
-  return card("Findings", all, items.length ? h("ul.list", items) : emptyState("good", "No findings", incomplete));
+  const skipped =
+    data.skipped.length > 0 &&
+    h("a", { href: clusterLink(cluster, "findings") }, `${format.plural(data.skipped.length, "check")} skipped`);
+  return card("Findings", h("span.row", skipped, all), items.length ? h("ul.list", items) : noFindings(data));
 }

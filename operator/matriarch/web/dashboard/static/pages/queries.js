@@ -2,9 +2,10 @@
 
 import * as api from "../api.js";
 import { badge, card, facts, filterField, matchesFilter, meter, segmented, table } from "../components/basics.js";
-import { highlightSql, sqlBlock } from "../components/code.js";
+import { queryLink, sqlBlock } from "../components/code.js";
 import { findingDetails, findingKey, findingKind, part, queryTextNotice } from "../components/finding.js";
-import { icon } from "../components/icons.js";
+import { rangeSelector, selectedRangeName } from "../components/metrics.js";
+import { notesCard } from "../components/skipped.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
@@ -17,35 +18,31 @@ const ORDERS = new Map([
   ["rowsPerCall", "Rows"],
 ]);
 
-export function queriesPage({ cluster, params }) {
-  return withData(api.insights(cluster), "queries", (report) =>
-    report.queries.length
-      ? [queryTextNotice(report, cluster), queryList(report, params)]
-      : h("div.card", noQueries(cluster, report)),
-  );
+export function queriesPage({ cluster, params, overview }) {
+  if (overview.summary.engine === "sqlite") {
+    const link = h("a", { href: clusterLink(cluster, "findings") }, "See the findings about the schema");
+    return h("div.card", emptyState("queries", "SQLite keeps no statement statistics", link));
+  }
+  const findings = api.insights(cluster, 60_000).data?.findings ?? [];
+  return [
+    h("div.row", rangeSelector(params)),
+    withData(api.queries(cluster, selectedRangeName(params)), "queries", (list) =>
+      list.queries.length
+        ? [queryTextNotice(list, cluster), queryList(list, findings, params), notesCard(list.notes)]
+        : h("div.card", emptyState("queries", "No statements were recorded in this range", ...list.notes)),
+    ),
+  ];
 }
 
-function noQueries(cluster, { engine, notes }) {
-  if (engine !== "sqlite")
-    return emptyState(
-      "queries",
-      "No statements recorded yet",
-      "They appear once the database has served some queries.",
-      ...notes,
-    );
-  const findings = h("a", { href: clusterLink(cluster, "findings") }, "See the findings about the schema");
-  return emptyState("queries", "SQLite keeps no statement statistics", findings);
-}
-
-function queryList({ queries, findings, windowSeconds }, params) {
+function queryList({ queries, windowSeconds }, findings, params) {
   const order = ORDERS.has(params.sort) ? params.sort : "totalMs";
   const rows = queries
-    .filter((q) => matchesFilter(params.filter, q.query, q.id, q.database))
+    .filter((q) => matchesFilter(params.filter, q.query, q.summary, q.id, q.database))
     .sort((a, b) => b[order] - a[order]);
   const findingsOf = (q) =>
     findings.filter(({ queryId, database }) => queryId === q.id && (database ?? q.database) === q.database);
   const columns = [
-    { title: "Query", class: "wide", cell: (q) => queryLink(q, q.id === params.open) },
+    { title: "Query", class: "wide", cell: (q) => queryLink(q.id, q.summary, `Query ${q.id}`, q.id === params.open) },
     { title: "Finding", cell: (q) => findingsOf(q).slice(0, 1).map(kindBadge) },
     { title: "Share of time", class: "numeric", cell: (q) => h("div.share", meter(q.share), format.percent(q.share)) },
     { title: "Mean", class: "numeric", cell: (q) => format.milliseconds(q.meanMs) },
@@ -65,28 +62,6 @@ function queryList({ queries, findings, windowSeconds }, params) {
       ? table({ label: "Queries", columns, rows, key: (q) => `${q.database}/${q.id}`, detail })
       : emptyState("queries", "No query matches the filter"),
   );
-}
-
-function queryLink({ id, query }, open) {
-  const attributes = { href: linkWith({ open: open ? null : id }), "aria-expanded": String(open) };
-  return h(
-    "a.query-link",
-    attributes,
-    icon("chevron"),
-    h("code", query ? highlightSql(preview(query)) : `Query ${id}`),
-  );
-}
-
-// An ORM lists every column with its schema and table, which would push the table and the filter out of the row.
-function preview(query) {
-  const from = query.search(/\sfrom\s/i);
-  const shortened = /^\s*select\s/i.test(query) && from > 24 ? `SELECT …${query.slice(from)}` : query;
-  const text = shortened.replaceAll('"public".', "");
-  const qualifiers = new Set(text.match(/(?<!")"\w+"\.(?=")/g));
-  const [table] = qualifiers;
-  // A column needs no qualifier if the statement has one table.
-  const hasOneTable = qualifiers.size === 1 && text.split(table.slice(0, -1)).length > text.split(table).length;
-  return (hasOneTable ? text.replaceAll(table, "") : text).slice(0, 200);
 }
 
 function kindBadge(finding) {

@@ -1,0 +1,107 @@
+"""Show and cancel running statements, in a cluster or at a URL."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+from matriarch.cli import insights_output as out
+from matriarch.cli import terminal
+from matriarch.cli.dashboard.backend import ProxiedMonitors
+from matriarch.cli.kubernetes.cluster import call, get_cluster
+from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.standalone.insights import open_source
+from matriarch.common.activity import STATEMENT_ID, Activity, Cancellation, RunningStatement
+from matriarch.common.documents import to_document
+from matriarch.common.progress import duration
+from matriarch.insights.shorten import shorten_all
+from matriarch.kube.client import Object
+from matriarch.web.kubernetes import activity as cluster_activity
+
+T = TypeVar("T")
+
+_QUERY_WIDTH = 80
+_UNCHANGED, _UNKNOWN = "nothing was changed", "the statement may have been cancelled"
+_NO_TEXT = "Query text is hidden. It needs the permission to `get` the Secret <cluster>-insights."
+
+
+@dataclass(frozen=True, slots=True)
+class AtUrl:
+    url: str
+
+    def read(self) -> Activity:
+        return terminal.run(out.with_printable_errors(open_source(self.url).activity()), interrupted=_UNCHANGED)
+
+    def cancel(self, statement_id: str) -> Cancellation:
+        return terminal.run(out.with_printable_errors(open_source(self.url).cancel(statement_id)), interrupted=_UNKNOWN)
+
+
+@dataclass(frozen=True, slots=True)
+class InCluster:
+    name: str
+    namespace: str | None
+
+    def read(self) -> Activity:
+        return self._call(cluster_activity.list_activity, _UNCHANGED)
+
+    def cancel(self, statement_id: str) -> Cancellation:
+        return self._call(
+            lambda kube, monitors, cluster: cluster_activity.cancel(kube, monitors, cluster, statement_id), _UNKNOWN
+        )
+
+    def _call(self, action: Callable[[PodClient, ProxiedMonitors, Object], Awaitable[T]], interrupted: str) -> T:
+        async def work(kube: PodClient, here: str) -> T:
+            cluster = await get_cluster(kube, here, self.name)
+            return await out.with_printable_errors(action(kube, ProxiedMonitors(kube), cluster))
+
+        return call(work, self.namespace, interrupted=interrupted)
+
+
+def show(target: AtUrl | InCluster, *, as_json: bool) -> None:
+    activity = target.read()
+    if as_json:
+        out.show_document(to_document(activity))
+        return
+    empty = "No statement is running" + (" in the sessions that could be read." if activity.skipped else ".")
+    notes = [gap.note for gap in activity.skipped] + ([] if activity.has_query_text else [_NO_TEXT])
+    out.show_text(_table(activity.statements) if activity.statements else empty, notes)
+
+
+def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: bool) -> None:
+    if not STATEMENT_ID.fullmatch(statement_id):
+        terminal.usage(
+            "--cancel needs a value of the ID column, such as 4711-64c1f0a2b3d4e. A process ID is not enough, because "
+            "the process may have started another statement."
+        )
+    activity = target.read()
+    statement = terminal.call_or_exit(lambda: activity.cancellable(statement_id))
+    terminal.note(_table([statement]))
+    terminal.confirm("Cancel this statement? Its client gets an error, and its transaction fails.", yes=yes)
+    result = target.cancel(statement_id)
+    if as_json:
+        out.show_document(to_document(result))
+    else:
+        out.show_text(terminal.printable(result.message))
+    if not result.ended:
+        raise SystemExit(terminal.Exit.DEGRADED)
+
+
+def _table(statements: Sequence[RunningStatement]) -> str:
+    queries = shorten_all([each.query or "-" for each in statements], _QUERY_WIDTH)
+    rows = [
+        (
+            each.instance,
+            str(each.pid),
+            "-" if each.age_seconds is None else duration(each.age_seconds),
+            each.state or "hidden",
+            each.wait_event or "-",
+            ",".join(str(pid or "prepared") for pid in each.blocked_by[:3]) + ",..." * (len(each.blocked_by) > 3)
+            or "-",
+            f"{each.role or '-'}@{each.database or '-'}",
+            each.id or "-",
+            query + " (truncated)" * each.truncated,
+        )
+        for each, query in zip(statements, queries, strict=True)
+    ]
+    return terminal.table(("INSTANCE", "PID", "AGE", "STATE", "WAIT", "BLOCKED BY", "SESSION", "ID", "QUERY"), rows)

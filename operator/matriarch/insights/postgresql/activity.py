@@ -1,0 +1,125 @@
+# ruff: noqa: S608 - queries are composed of constants only
+"""List the statements that are running on one instance, and cancel one of them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+from typing import Any
+
+import asyncpg
+
+from matriarch.common.activity import Activity, Cancellation, RunningStatement, oldest_first, statement_ended
+from matriarch.common.errors import Refused
+from matriarch.common.insights import SkippedCheck
+from matriarch.insights.postgresql.own_work import CLIENT_SESSION, OWN_SESSION
+from matriarch.insights.postgresql.reader import Reader
+from matriarch.insights.redact import redact_running
+from matriarch.insights.shorten import shorten_all
+
+MAX_STATEMENTS = 200
+MAX_TEXT_BYTES = 4096
+END_SECONDS = 2.0
+
+_ID = "pid || '-' || to_hex((extract(epoch FROM query_start) * 1000000)::bigint)"
+_SYSTEM = f"(NOT {CLIENT_SESSION} OR {OWN_SESSION})"
+_OBSTACLE = f"""
+    CASE WHEN {OWN_SESSION} THEN 'own' WHEN state IS NULL THEN 'hidden' WHEN NOT {CLIENT_SESSION} THEN 'server'
+         WHEN state <> 'active' THEN 'idle' WHEN wait_event = 'SyncRep' THEN 'committing' END"""
+_OBSTACLES = {
+    "own": "It is one of Matriarch's own sessions.",
+    "hidden": "The session is hidden from this role.",
+    "server": "It belongs to replication or to PostgreSQL itself.",
+    "idle": "It runs no statement. Its transaction ends when the client commits, rolls back or disconnects.",
+    "committing": "It waits for a synchronous replica. Cancelling would confirm a commit that a failover can lose.",
+}
+
+# pg_locks shows the waits of all roles, while pg_stat_activity hides those of other roles. A parallel worker's wait
+# counts as its leader's. The text is read as bytes, because it has the encoding of the session's own database.
+_SESSIONS = rf"""
+    WITH waiting AS MATERIALIZED (
+        SELECT pid, pg_blocking_pids(pid) AS blocked_by, extract(epoch FROM clock_timestamp() - since) AS seconds
+        FROM (SELECT coalesce(leader_pid, pid) AS pid, min(waitstart) AS since
+              FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted GROUP BY 1 ORDER BY 2 LIMIT 500) l),
+    blocking AS (SELECT unnest(blocked_by) FROM waiting)
+    SELECT pid, {_ID} AS id, datname AS database, usename AS role, application_name AS application, state,
+           round(extract(epoch FROM clock_timestamp() - since)::numeric, 3)::float8 AS age_seconds,
+           round(extract(epoch FROM clock_timestamp() - xact_start)::numeric, 3)::float8 AS transaction_seconds,
+           wait_event_type || ':' || wait_event AS wait_event,
+           round(coalesce(w.seconds, 0)::numeric, 3)::float8 AS waiting_seconds,
+           coalesce(w.blocked_by, '{{}}') AS blocked_by, {_SYSTEM} AS system, {_OBSTACLE} AS cancel_obstacle,
+           CASE WHEN state IS NOT NULL
+                THEN substr(replace(query, E'\\', E'\\\\')::bytea, 1, {MAX_TEXT_BYTES}) END AS query,
+           octet_length(query) + 4 >= least({MAX_TEXT_BYTES},
+               pg_size_bytes(current_setting('track_activity_query_size'))) AS truncated,
+           count(*) OVER () AS total
+    FROM pg_stat_activity LEFT JOIN waiting w USING (pid),
+         LATERAL (SELECT CASE state WHEN 'active' THEN query_start ELSE state_change END) started (since)
+    WHERE pid <> pg_backend_pid() AND (w.pid IS NOT NULL OR pid IN (TABLE blocking) OR {CLIENT_SESSION} AND (
+              state = 'active' AND NOT {OWN_SESSION}
+           OR state NOT IN ('idle', 'disabled') AND since < now() - interval '1 second'))
+    ORDER BY pid IN (TABLE blocking) AND w.pid IS NULL DESC, state = 'active' DESC, since LIMIT $1
+"""
+_UNSEEN = f"""
+    SELECT count(*) FILTER (WHERE backend_type IS NULL), count(*) FILTER (WHERE state = 'disabled')
+    FROM pg_stat_activity WHERE NOT {_SYSTEM}
+"""
+# PostgreSQL can signal only a process. One statement therefore checks the ID and sends the signal, microseconds apart.
+_CANCEL = f"""
+    SELECT pid, obstacle, CASE WHEN obstacle IS NULL THEN pg_cancel_backend(pid) END AS signalled
+    FROM (SELECT pid, {_OBSTACLE} AS obstacle FROM pg_stat_activity WHERE {_ID} = $1 AND state <> 'idle' OFFSET 0) found
+"""
+_STILL_RUNNING = f"SELECT FROM pg_stat_activity WHERE {_ID} = $1 AND state = 'active'"
+
+
+async def read_activity(reader: Reader, instance: str, limit: int = MAX_STATEMENTS) -> Activity:
+    """Return the sessions of all databases. Raises one of `reader.ERRORS`."""
+    rows = await reader.fetch(_SESSIONS, limit)
+    ((hidden, untracked),) = await reader.fetch(_UNSEEN)
+    gaps = (
+        (hidden, "this role may not see other roles' sessions", "Grant it pg_monitor."),
+        (untracked, "track_activities is off", "Switch it on."),
+        (rows[0]["total"] - len(rows) if rows else 0, f"only the oldest {limit} are read", None),
+    )
+    skipped = tuple(
+        SkippedCheck("queries", f"{count} of the sessions on {instance}", cause, fix)
+        for count, cause, fix in gaps
+        if count
+    )
+    statements = [_statement(row, instance) for row in rows]
+    summaries = shorten_all([each.query or "" for each in statements])
+    summarized = (replace(each, summary=text or None) for each, text in zip(statements, summaries, strict=True))
+    return Activity(time.time(), oldest_first(summarized), skipped)
+
+
+async def cancel_statement(reader: Reader, instance: str, statement_id: str) -> Cancellation:
+    """Cancel the statement if it still runs, and wait briefly for its end. Raises Refused or one of `reader.ERRORS`."""
+    try:
+        rows = await reader.fetch(_CANCEL, statement_id)
+    except asyncpg.InsufficientPrivilegeError:
+        message = "Cancelling needs the statement's role or pg_signal_backend. A superuser's needs a superuser."
+        raise Refused(message, reason="Forbidden") from None
+    pid, obstacle, signalled = rows[0] if rows else (0, None, False)
+    if obstacle:
+        raise Refused(f"Process {pid} was not cancelled. {_OBSTACLES[obstacle]}", reason="NotCancellable")
+    if not signalled:
+        raise statement_ended()
+    deadline = time.monotonic() + END_SECONDS
+    while await reader.fetch(_STILL_RUNNING, statement_id):
+        if time.monotonic() > deadline:
+            message = f"Process {pid} on {instance} got the cancel signal, but its statement is still running."
+            return Cancellation(statement_id, instance, pid, ended=False, message=message)
+        await asyncio.sleep(0.05)
+    message = f"Cancelled the statement of process {pid} on {instance}."
+    return Cancellation(statement_id, instance, pid, ended=True, message=message)
+
+
+def _statement(row: Any, instance: str) -> RunningStatement:
+    fields = {name: value for name, value in row.items() if name != "total"}
+    fields |= {
+        "blocked_by": tuple(sorted(set(row["blocked_by"]))),
+        "cancel_obstacle": _OBSTACLES.get(row["cancel_obstacle"]),
+        "query": redact_running((row["query"] or b"").decode(errors="replace")) or None,
+    }
+    return RunningStatement(instance=instance, **fields)

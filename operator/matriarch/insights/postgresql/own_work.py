@@ -1,0 +1,46 @@
+"""Tell the application's sessions and statements from those of Matriarch and other tools. Pure.
+
+In a cluster, Matriarch has its own roles or switches statement tracking off. With a URL it shares the application's
+role, and `pg_stat_statements` does not record the application name, so only the text identifies its statements.
+"""
+
+from __future__ import annotations
+
+import re
+
+from matriarch.insights.redact import command
+
+OWN_SESSION = (
+    "(coalesce(usename, '') ~ '^matriarch_'"
+    " OR coalesce(application_name, '') ~ '^matriarch($| |-monitor$|-search$|_pooler$)')"
+)
+"""A condition on `pg_stat_activity`."""
+CLIENT_SESSION = (
+    "(datid IS NOT NULL AND usesysid IS NOT NULL AND coalesce(backend_type, 'client backend') = 'client backend')"
+)
+"""Likewise. The type of another role's session can be hidden."""
+
+_SESSION_COMMANDS = re.compile("begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate")
+_MONITORING = re.compile(
+    r"""\b(?:from|join)\s+(?:only\s+)?(?:pg_catalog\.|information_schema\.|(?:\S+\.)?pg_(?:stat|class|index|database|
+        namespace|attribute|constraint|locks|settings|extension|proc|roles|replication|sequence|type|prepared|depend|
+        ls_|am\b|auth|cast|collation|conversion|db_role|default_acl|event_trigger|foreign_|inherits|init_privs|language|
+        largeobject|opclass|operator|opfamily|options_to|partitioned|publication|rewrite|subscription|tablespace|
+        transform|ts_))
+      | \bpg_(?:is_in_recovery|has_role|database_size|export_snapshot|control_system|get_\w+def)\b | hypopg
+      | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting|current_schemas)\(
+      | ^DO\ LANGUAGE\ "plpgsql"\ """,
+    re.IGNORECASE | re.VERBOSE,
+)
+# What a logical backup sends to the application's tables, spelled as pg_dump and Matriarch do.
+_BACKUP = re.compile(
+    r"""COPY\ (?:"[^"]+"|\w+)\..*\ TO\ (?i:stdout)\ ?;?$ | COPY\ \((?:SELECT\ .*FROM\ ONLY|TABLE)\ .*\ TO\ STDOUT\ ?$
+      | LOCK\ TABLE\ .*\ IN\ ACCESS\ SHARE\ MODE
+      | SELECT\ count\(\*\).*\ FROM\ ONLY\ " | SELECT\ (?:\S+\ AS\ i,\ )?last_value,\ is_called\ FROM\ """,
+    re.VERBOSE,
+)
+
+
+def is_workload(text: str) -> bool:
+    """Return False for session control, for backups, and for the catalog queries of Matriarch and other monitors."""
+    return not (_SESSION_COMMANDS.fullmatch(command(text)) or _MONITORING.search(text) or _BACKUP.match(text))

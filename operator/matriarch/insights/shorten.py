@@ -1,0 +1,79 @@
+"""Shorten statements for a list, so that they can still be told apart. Pure.
+
+An ORM names every column with its table and schema, which pushes the table and the filter out of view. The results are
+for reading only, and are not valid SQL.
+"""
+
+from __future__ import annotations
+
+import os.path
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+
+from matriarch.insights.redact import tokenize
+
+WIDTH = 160
+
+_NAME = r'(?:\w+|"(?:[^"]|"")+")'
+_COLUMN = rf"(?:{_NAME}\.)*+{_NAME}(?:::\w+)?(?: AS {_NAME})?"
+_COLUMN_LIST = re.compile(
+    rf"(\b(?:SELECT(?: DISTINCT)?|RETURNING|GROUP BY) |\()({_COLUMN})(?:, ?{_COLUMN}(?=[,) ]|$)){{3,}}", re.IGNORECASE
+)
+_PARAMETERS = re.compile(r"(\$\d+)(?:::\w+)?(?:, ?\$\d+(?:::\w+)?){3,}")
+_ROWS = re.compile(r"(\(\$[^()]*\))(?:, ?\(\$[^()]*\))+")
+_ASSIGNMENTS = re.compile(rf"(\bSET {_NAME} = \$\d+)(?:, {_NAME} = (?:\$\d+(?:::\w+)?|NULL)){{3,}}", re.IGNORECASE)
+_TABLE = re.compile(rf"\b(?:FROM|JOIN|UPDATE|INTO) ((?:{_NAME}\.)?{_NAME})", re.IGNORECASE)
+_JOIN_CONDITION = re.compile(rf" ON \(\(?{_COLUMN}\)? = \(?{_COLUMN}\)", re.IGNORECASE)
+
+
+def shorten_all(statements: Sequence[str], width: int = WIDTH) -> list[str]:
+    """Return a text of at most `width` characters for each statement. Texts that would be equal show a difference."""
+    plain = {statement: _without_qualifiers(statement) for statement in set(statements)}
+    groups: dict[str, list[str]] = defaultdict(list)
+    for text in set(plain.values()):
+        groups[_fit(_without_lists(text), width)].append(text)
+    short = {}
+    for summary, texts in groups.items():
+        for text in texts:
+            short[text] = summary if len(texts) == 1 else _with_difference(summary, text, texts, width)
+    return [short[plain[statement]] for statement in statements]
+
+
+def _without_qualifiers(statement: str) -> str:
+    """Remove needless quotes, the schema `public`, and the table before each column if there is only one table."""
+    text = "".join(part[1:-1] if re.fullmatch(r'"\w+"', part) else part for _, part in tokenize(statement))
+    text = re.sub(r"(?<![\w.])public\.", "", text)
+    tables = _TABLE.findall(text)
+    return re.sub(rf"(?<![\w.]){re.escape(tables[0])}\.", "", text) if len(tables) == 1 else text
+
+
+def _without_lists(text: str) -> str:
+    text = _COLUMN_LIST.sub(r"\1\2, …", text)
+    for pattern in (_PARAMETERS, _ROWS, _ASSIGNMENTS):
+        text = pattern.sub(r"\1, …", text)
+    return text
+
+
+def _fit(text: str, width: int) -> str:
+    """Give up the join conditions first, then the select list, and then the middle."""
+    if len(text) > width:
+        text = _JOIN_CONDITION.sub("", text)
+    if len(text) > width:
+        text = re.sub(r"^(SELECT) .{12,}? (FROM) ", r"\1 … \2 ", text, count=1, flags=re.IGNORECASE)
+    if len(text) <= width:
+        return text
+    tail = width * 2 // 5
+    return f"{text[: width - tail - 3]} … {text[-tail:]}"
+
+
+def _with_difference(summary: str, text: str, group: Sequence[str], width: int) -> str:
+    """Append the places at which `text` parts from the other texts of its group."""
+    if len(text) <= width:
+        return text
+    places = {len(os.path.commonprefix([text, other])) for other in group if other != text}  # noqa: RUF071 - no paths
+    last = sorted(places)[-3:]
+    length = width // 2 // len(last) - 3
+    starts = (max(text.rfind(" ", 0, min(place, len(text) - 1)) + 1, place - length // 2) for place in last)
+    difference = f" [{' … '.join(text[start : start + length] for start in dict.fromkeys(starts))}]"
+    return _fit(summary, width - len(difference)) + difference

@@ -1,0 +1,63 @@
+"""Ask the controller to cancel a statement, through an annotation on the DatabaseCluster.
+
+The API server thereby checks a write permission and audits the request, and the monitors stay read-only. Each request
+has its own annotation. The controller adds the answer to it, and the caller removes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import secrets
+from collections.abc import Mapping
+from typing import Any
+
+from matriarch.common.activity import Cancellation
+from matriarch.common.documents import from_document
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.kube.client import Kube, Object
+
+PREFIX = "cancel.matriarch.dev/"
+ANSWER_SECONDS = 15.0
+
+
+def requests_of(cluster: Mapping[str, Any]) -> dict[str, Object]:
+    """Return the requests by annotation. A malformed one is empty."""
+    found: dict[str, Object] = {}
+    for key, text in (cluster["metadata"].get("annotations") or {}).items():
+        if key.startswith(PREFIX):
+            found[key] = {}
+            with contextlib.suppress(ValueError, TypeError, RecursionError):
+                found[key] = {**json.loads(text)}
+    return found
+
+
+async def write_request(kube: Kube, cluster: Object, key: str, request: Object | None) -> None:
+    """Set the annotation, or remove it if `request` is None."""
+    metadata, annotations = cluster["metadata"], {key: None if request is None else json.dumps(request)}
+    await kube.patch(
+        "DatabaseCluster", metadata["namespace"], metadata["name"], {"metadata": {"annotations": annotations}}
+    )
+
+
+async def request_cancel(kube: Kube, cluster: Object, instance: str, statement_id: str) -> Cancellation:
+    """Wait for the controller's answer, and withdraw the request if none comes. Raises MatriarchError."""
+    metadata, key = cluster["metadata"], PREFIX + secrets.token_hex(8)
+    await write_request(kube, cluster, key, {"instance": instance, "id": statement_id})
+    answer: Object = {}
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            while "answeredAt" not in answer:
+                await asyncio.sleep(0.2)
+                current = await kube.get("DatabaseCluster", metadata["namespace"], metadata["name"])
+                answer = requests_of(current or cluster).get(key, {})
+    except TimeoutError:
+        message = f"The operator did not answer within {ANSWER_SECONDS:g} s. Check that it is running."
+        raise Unavailable(message, reason="Timeout") from None
+    finally:
+        with contextlib.suppress(MatriarchError):  # The controller removes what is left.
+            await write_request(kube, cluster, key, None)
+    if "reason" in answer:
+        raise (Refused if answer["refused"] else Unavailable)(answer["message"], reason=answer["reason"])
+    return from_document(Cancellation, answer)
