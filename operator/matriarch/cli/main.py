@@ -25,7 +25,7 @@ from matriarch.cli.commands import (
 )
 from matriarch.cli.commands.backups import backup, restore
 from matriarch.cli.commands.backups.keys import keys_app
-from matriarch.cli.commands.diagnostics import audit, doctor, forecast, insights, inspect, logs, report
+from matriarch.cli.commands.diagnostics import activity, audit, doctor, forecast, insights, inspect, logs, report
 from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.commands.site import site_app
 from matriarch.cli.commands.topology import topology_app
@@ -45,6 +45,7 @@ app = App(
       Is a cluster healthy?      matriarch status NAME
       Is something wrong?        matriarch doctor NAME
       Is it slow?                matriarch insights NAME
+      What is running now?       matriarch activity NAME
       What takes the space?      matriarch inspect tables NAME
       Is it secure?              matriarch audit NAME
     """
@@ -82,6 +83,7 @@ app.add_section("Check and diagnose", {
     "list": cluster.list_,
     "doctor": doctor.doctor,
     "insights": insights.insights,
+    "activity": activity.activity,
     "inspect": inspect.inspect,
     "audit": audit.audit,
     "forecast": forecast.forecast,
