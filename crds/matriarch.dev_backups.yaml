@@ -674,6 +674,35 @@ spec:
                       type: object
                       additionalProperties:
                         type: string
+                    positions:
+                      maxItems: 33
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        description: A member's WAL has the restore point between the LSNs `start` and `end`.
+                        required:
+                          - name
+                          - system
+                          - timeline
+                          - start
+                          - end
+                        type: object
+                        properties:
+                          name:
+                            type: string
+                          system:
+                            description: The member's system identifier.
+                            type: string
+                          timeline:
+                            format: int64
+                            type: integer
+                          start:
+                            type: string
+                          end:
+                            type: string
+                    layout:
+                      description: Digest of the shards' schema and the placement of buckets.
+                      type: string
                 clusterSpec:
                   description: The spec of a cluster with members, as JSON. A Restore creates the new cluster from it.
                   type: string

@@ -3793,6 +3793,120 @@ spec:
                         minLength: 1
                         pattern: ^[-._a-zA-Z0-9]+$
                         type: string
+                restorePoints:
+                  description: The periodic restore points of a sharded cluster. A multi-primary cluster has only `digest`
+                    and `message`.
+                  type: object
+                  properties:
+                    latest:
+                      description: The newest that is recorded in the store.
+                      required:
+                        - name
+                        - createdAt
+                        - segments
+                      type: object
+                      properties:
+                        name:
+                          type: string
+                        createdAt:
+                          format: date-time
+                          type: string
+                        segments:
+                          description: For each member, the WAL segment that must be archived.
+                          maxProperties: 33
+                          type: object
+                          additionalProperties:
+                            type: string
+                        positions:
+                          maxItems: 33
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A member's WAL has the restore point between the LSNs `start` and `end`.
+                            required:
+                              - name
+                              - system
+                              - timeline
+                              - start
+                              - end
+                            type: object
+                            properties:
+                              name:
+                                type: string
+                              system:
+                                description: The member's system identifier.
+                                type: string
+                              timeline:
+                                format: int64
+                                type: integer
+                              start:
+                                type: string
+                              end:
+                                type: string
+                        layout:
+                          description: Digest of the shards' schema and the placement of buckets.
+                          type: string
+                    coveredUntil:
+                      description: '`latest` has all writes before this time, which advances while the cluster is idle.'
+                      format: date-time
+                      type: string
+                    pending:
+                      description: Created, but not yet archived by all members.
+                      required:
+                        - name
+                        - createdAt
+                        - segments
+                      type: object
+                      properties:
+                        name:
+                          type: string
+                        createdAt:
+                          format: date-time
+                          type: string
+                        segments:
+                          description: For each member, the WAL segment that must be archived.
+                          maxProperties: 33
+                          type: object
+                          additionalProperties:
+                            type: string
+                        positions:
+                          maxItems: 33
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A member's WAL has the restore point between the LSNs `start` and `end`.
+                            required:
+                              - name
+                              - system
+                              - timeline
+                              - start
+                              - end
+                            type: object
+                            properties:
+                              name:
+                                type: string
+                              system:
+                                description: The member's system identifier.
+                                type: string
+                              timeline:
+                                format: int64
+                                type: integer
+                              start:
+                                type: string
+                              end:
+                                type: string
+                        layout:
+                          description: Digest of the shards' schema and the placement of buckets.
+                          type: string
+                    checkedAt:
+                      format: date-time
+                      type: string
+                    digest:
+                      description: Of the spec and the members' write statistics, to detect a change.
+                      type: string
+                    message:
+                      description: What delays the next point or record.
+                      type: string
                 objectives:
                   description: Objectives and the results of the last passed drill, in seconds.
                   type: object

@@ -24,6 +24,7 @@ from matriarch.agent.probes import Probes
 from matriarch.agent.standby.reconnect import reconnect
 from matriarch.agent.status import instance_status, is_counted, is_ready
 from matriarch.agent.tls import Tls, common_name
+from matriarch.agent.volume.archiving import store_record
 from matriarch.agent.volume.summarizer_lag import SummarizerLag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.member import Member
@@ -77,6 +78,7 @@ class Api:
                 web.post("/v1/restart", self._handle(self.restart)),
                 web.post("/v1/reconnect", self._handle(self.reconnect)),
                 web.post("/v1/segment", self._handle(self.segment)),
+                web.post("/v1/record", self._handle(self.record)),
             ]
         )
         self._runner = web.AppRunner(app, access_log=None)
@@ -222,6 +224,13 @@ class Api:
         if status is None or status.in_recovery:
             raise Unavailable(f"{instance.env.instance} does not accept writes yet")
         return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.quorum.end_segment())}
+
+    async def record(self, request: web.Request, body: dict[str, Any]) -> dict[str, Any]:
+        """Store the record of a restore point beside this member's WAL."""
+        if _caller(request) != CONTROLLER:
+            raise Forbidden("only the controller records restore points", status=403)
+        await store_record(str(body["record"]))
+        return {}
 
     def _ready(self) -> tuple[bool, str]:
         instance = self._instance

@@ -71,6 +71,10 @@ class RestoreStore(Model):
     local: LocalStore | None = None
     cluster: Annotated[str, Field(min_length=1, max_length=256, pattern=r"^[-_.a-zA-Z0-9/]+$")] | None = None
     """The source cluster's folder under the prefix. Required if the store holds several clusters."""
+    parent: Annotated[str, Field(max_length=104, pattern=r"^([-a-z0-9]+/)?[-a-z0-9]+$")] | None = None
+    """Restores a whole multi-primary or sharded cluster: its former `namespace/name`, or its name in this namespace.
+    `recoveryTarget` then defaults to `latest`, and `cluster` is needed only if several clusters had that name.
+    """
     backup_id: Annotated[str, Field(min_length=1, max_length=200, pattern=r"^[-_.:%a-zA-Z0-9]+$")] | None = None
     """Backup ID or file name (extensions optional). Defaults to the newest complete backup, or the newest good one that
     ended before the recovery target. If that is unknown, as for `name`, the oldest with continuous WAL is used; an ID
@@ -249,6 +253,8 @@ class InPlace(Model):
     """Must equal `target.cluster`."""
     skip_safety_backup: bool | None = None
     """Lets a physical or SQLite restore replace data that can no longer be backed up. The old data is still kept."""
+    accept_data_loss: bool | None = None
+    """Lets a lost shard be restored alone, although its archive may lack its last commits."""
     application_selector: ApplicationSelector | None = None
     """Deployments and StatefulSets to scale to zero before the safety backup. They are scaled back when the Restore
     ends, even on failure.
@@ -377,12 +383,20 @@ class Recovered(Model):
     """Existing data that an in-place restore reused instead of downloading."""
 
 
+class RestoredPoint(Model):
+    """The restore point to which the members of a sharded cluster are recovered."""
+
+    name: str
+    created_at: Time
+
+
 class RestoreStatus(Status):
     """Observed state of the restore."""
 
     backup_name: str | None = None
     """File name of the backup being restored."""
     checked: CheckedBackup | None = None
+    restore_point: RestoredPoint | None = None
     source_wal: SourceWal | None = None
     """WAL position that the archive must reach; unset if the source could not be queried."""
     location: Annotated[str, Field(max_length=1024)] | None = None

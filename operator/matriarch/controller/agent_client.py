@@ -128,6 +128,10 @@ class AgentClient:
         """Ask the primary to switch to a new WAL segment. Raises Refused if it does not archive WAL."""
         return await self._call("POST /v1/segment", credentials, instance, ip, limit=limit)
 
+    async def store_record(self, credentials: AgentCredentials, instance: str, ip: str, packed: str) -> None:
+        """Have an instance's archiver store the record of a restore point."""
+        await self._call("POST /v1/record", credentials, instance, ip, body={"record": packed}, limit=8.0)
+
     async def elect(
         self, credentials: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0
     ) -> None:

@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 from matriarch.jobs.comparison_spec import CompareTask
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
@@ -165,6 +166,14 @@ KINDS = (
         handler="matriarch.engines.predecessors:run",
         entry_point="matriarch.backup.job",
         label="predecessor",
+    ),
+    JobKind(
+        task="locate",
+        payload=LocateTask,
+        handler="matriarch.engines.postgresql.recovery.locate:run",
+        entry_point="matriarch.recovery.job",
+        label="locate",
+        memory="1Gi",  # the listings of all members' archives
     ),
     JobKind(
         task="retain",

@@ -17,6 +17,7 @@ from matriarch.decide.restore.predecessor import SearchResult
 from matriarch.jobs.comparison_spec import Comparison
 from matriarch.jobs.drill_spec import DrillResult
 from matriarch.jobs.litestream import ShippedResult
+from matriarch.jobs.locate_spec import Located
 from matriarch.jobs.migration_spec import MigrationResult, shortened
 from matriarch.jobs.spec import Exit
 from matriarch.repository.spec import KnownManifest
@@ -196,6 +197,7 @@ class Result:
     going_count: int | None = None  # the total number of expiring backups
     comparison: Comparison | None = field(default=None, metadata=LEFT_OUT)
     shipped: ShippedResult | None = field(default=None, metadata=LEFT_OUT)
+    located: Located | None = field(default=None, metadata=LEFT_OUT)
     predecessor: SearchResult | None = field(default=None, metadata=LEFT_OUT)
     migration: MigrationResult | None = field(default=None, metadata=LEFT_OUT)
 

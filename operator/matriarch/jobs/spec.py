@@ -34,6 +34,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.comparison_spec import CompareTask
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.litestream import ShippedTarget
+from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
@@ -47,7 +48,7 @@ KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
     "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare",
-    "upgrade", "predecessor", "convert",
+    "upgrade", "predecessor", "locate", "convert",
 ]  # fmt: skip
 
 
@@ -217,6 +218,7 @@ class JobSpec:
     migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
     rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
     maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)
+    locate: LocateTask | None = field(default=None, metadata=LEFT_OUT)
     predecessor: PredecessorTask | None = field(default=None, metadata=LEFT_OUT)
     upgrade: UpgradeTask | None = field(default=None, metadata=LEFT_OUT)
 

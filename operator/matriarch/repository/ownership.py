@@ -38,7 +38,10 @@ def clusters(store: Store) -> list[str]:
     return sorted({match[1] or "" for match in found if match is not None})
 
 
-def only_cluster(store: Store, otherwise: str = "set source.store.cluster to select one of them") -> str:
+_SELECT = "set source.store.cluster to select one of them, or source.store.parent for a cluster with members"
+
+
+def only_cluster(store: Store, otherwise: str = _SELECT) -> str:
     """Return the folder of the store's only cluster, or the empty string for the root.
 
     Raises Refused (BackupNotFound) if there are none or several. `otherwise` is the advice given for several.

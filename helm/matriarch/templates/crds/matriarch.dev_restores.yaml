@@ -455,6 +455,13 @@ spec:
                           minLength: 1
                           pattern: ^[-_.a-zA-Z0-9/]+$
                           type: string
+                        parent:
+                          description: 'Restores a whole multi-primary or sharded cluster: its former `namespace/name`, or
+                            its name in this namespace. `recoveryTarget` then defaults to `latest`, and `cluster` is needed
+                            only if several clusters had that name.'
+                          maxLength: 104
+                          pattern: ^([-a-z0-9]+/)?[-a-z0-9]+$
+                          type: string
                         backupId:
                           description: Backup ID or file name (extensions optional). Defaults to the newest complete backup,
                             or the newest good one that ended before the recovery target. If that is unknown, as for `name`,
@@ -1828,6 +1835,9 @@ spec:
                       description: Lets a physical or SQLite restore replace data that can no longer be backed up. The old
                         data is still kept.
                       type: boolean
+                    acceptDataLoss:
+                      description: Lets a lost shard be restored alone, although its archive may lack its last commits.
+                      type: boolean
                     applicationSelector:
                       description: Deployments and StatefulSets to scale to zero before the safety backup. They are scaled
                         back when the Restore ends, even on failure.
@@ -1943,6 +1953,18 @@ spec:
                       type: string
                     preloadedFor:
                       description: A logical backup's extensions that need a preloaded library, as JSON.
+                      type: string
+                restorePoint:
+                  description: The restore point to which the members of a sharded cluster are recovered.
+                  required:
+                    - name
+                    - createdAt
+                  type: object
+                  properties:
+                    name:
+                      type: string
+                    createdAt:
+                      format: date-time
                       type: string
                 sourceWal:
                   description: WAL position that the archive must reach; unset if the source could not be queried.

@@ -1,7 +1,7 @@
 """Run the WAL archiver process, inform it whether this member holds the Lease, and record its status.
 
-`engines/postgresql/wal_archive/main.py` explains why the archiver is a separate process. Only this task talks to it, so
-nothing else in the agent waits for it. The main loop and elections depend on neither the archiver nor the store.
+`engines/postgresql/wal_archive/main.py` explains why the archiver is a separate process. Only this module talks to it.
+The main loop and elections depend on neither the archiver nor the store.
 """
 
 from __future__ import annotations
@@ -153,28 +153,41 @@ class ArchiverProcess:
         token = tokens.decode(text)
         if lease is None or lease.timeline != token.timeline:
             return
-        response = await self._send_command(f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
+        response = await send_command(self._socket, f"last {segment_name(token.timeline, token.lsn)} {token.lsn}")
         if response.startswith("ok "):
             self._stored_last = text
             log.info("archived the last WAL record of this cluster, at %s", token.position)
         else:
             log.debug("the last segment is not archived yet: %s", response)
 
-    async def _send_command(self, line: str) -> str:
-        async with asyncio.timeout(ANSWER):
-            reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
-            try:
-                writer.write(f"{line}\n".encode())
-                return (await reader.readline()).decode()
-            finally:
-                writer.close()
-
     async def _exchange_status(self) -> dict[str, Any]:
         """Send this member's role to the archiver, and return the archiver's status."""
-        status = json.loads(await self._send_command(f"status {'leads' if self._instance.is_holder else 'follows'}"))
+        status = json.loads(
+            await send_command(self._socket, f"status {'leads' if self._instance.is_holder else 'follows'}")
+        )
         if not isinstance(status, dict):
             raise TypeError("the archiver's status is not a JSON object")
         return status
+
+
+async def send_command(socket: str, line: str) -> str:
+    async with asyncio.timeout(ANSWER):
+        reader, writer = await asyncio.open_unix_connection(socket, limit=_LINE)
+        try:
+            writer.write(f"{line}\n".encode())
+            return (await reader.readline()).decode()
+        finally:
+            writer.close()
+
+
+async def store_record(packed: str, socket: str = SOCKET) -> None:
+    """Have the archiver store the record of a restore point. Raises Unavailable."""
+    try:
+        response = await send_command(socket, f"record {packed}")
+    except OSError as error:
+        raise Unavailable(f"the archiver does not respond: {error!r}") from error
+    if not response.startswith("ok"):
+        raise Unavailable(response.removeprefix("no").strip() or "the archiver has exited")
 
 
 def config_for(

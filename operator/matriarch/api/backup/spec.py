@@ -71,6 +71,17 @@ class MemberBackup(Model):
     """Its Backup."""
 
 
+class PointPosition(Model):
+    """A member's WAL has the restore point between the LSNs `start` and `end`."""
+
+    name: str
+    system: str
+    """The member's system identifier."""
+    timeline: Int64
+    start: str
+    end: str
+
+
 class RestorePoint(Model):
     """The point in WAL at which the members of a sharded cluster are consistent."""
 
@@ -78,6 +89,9 @@ class RestorePoint(Model):
     created_at: Time
     segments: Annotated[dict[str, str], Field(max_length=33)]
     """For each member, the WAL segment that must be archived."""
+    positions: Annotated[list[PointPosition], Field(max_length=33, json_schema_extra=LIST_ATOMIC)] | None = None
+    layout: str | None = None
+    """Digest of the shards' schema and the placement of buckets."""
 
 
 class BackupStatus(Status):

@@ -12,6 +12,7 @@ from matriarch.api.cluster.bootstrap import BootstrapStatus
 from matriarch.api.cluster.major_upgrade import MajorUpgradeStatus
 from matriarch.api.cluster.objectives import ObjectivesStatus
 from matriarch.api.cluster.replication import HealthCheck
+from matriarch.api.cluster.restore_points import RestorePointsStatus
 from matriarch.api.cluster.sqlite import SqliteStatus
 from matriarch.api.cluster.topology import ComparisonStatus, TopologyStatus
 from matriarch.api.model import LIST_ATOMIC, InstanceName, Int64, Model, Quantity, Time, list_map
@@ -356,6 +357,7 @@ class DatabaseClusterStatus(Status):
     wal_archive: WalArchiveStatus | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None
     """The WAL archive's current key, then earlier keys that older WAL still needs."""
+    restore_points: RestorePointsStatus | None = None
     objectives: ObjectivesStatus | None = None
     replica: ReplicaStatus | None = None
     demotion_token: Annotated[str, Field(max_length=1024)] | None = None

@@ -163,6 +163,7 @@ def render_status(obj: Object, now: datetime) -> str:
             parts.append(each["message"])
         lines.append("   ".join(parts))
     lines.append("backup      " + _backup_line(obj, now))
+    lines += _recovery_lines(obj, now) if members(obj) else []
     switchover = state.get("switchover") or {}
     if switchover.get("state") == "running":
         lines.append(f"switchover  to {switchover.get('to')} is running")
@@ -186,6 +187,20 @@ def _member_lines(topology: Object) -> list[str]:
     if operation := topology.get("operation"):
         lines.append(f"operation   {operation['type']} {operation.get('subject', '')}   {operation.get('message', '')}")
     return lines
+
+
+def _recovery_lines(obj: Object, now: datetime) -> list[str]:
+    points, objectives = (obj["status"].get(key) or {} for key in ("restorePoints", "objectives"))
+    parts = (
+        [f"restore point has the writes until {ago(points['coveredUntil'], now)}"] if "coveredUntil" in points else []
+    )
+    parts += [
+        f"drilled {k.upper()} {objectives[key]} s"
+        for k in ("Rpo", "Rto")
+        if (key := f"measured{k}Seconds") in objectives
+    ]
+    parts += filter(None, [points.get("message")])
+    return ["recovery    " + "   ".join(parts)] if parts else []
 
 
 def _backup_line(obj: Object, now: datetime) -> str:
@@ -273,7 +288,7 @@ def recovery_target(moment: Target) -> Object:
 def make_restore(
     cluster: str, wanted: str, namespace: str | None, *, to: str, in_place: bool, skip_safety: bool,
     moment: Target | None, application: Mapping[str, str], max_rate: str | None, wait: bool, timeout: float,
-    as_json: bool,
+    as_json: bool, accept_data_loss: bool = False,
 ) -> None:  # fmt: skip
     """Create a Restore from the Backup `wanted` of `cluster` into the cluster `to`, new or in place.
 
@@ -282,6 +297,7 @@ def make_restore(
     confirmed: Object = {
         "confirm": to,
         **({"skipSafetyBackup": True} if skip_safety else {}),
+        **({"acceptDataLoss": True} if accept_data_loss else {}),
         **({"applicationSelector": {"matchLabels": dict(application)}} if application else {}),
     }
     obj: Object = {
@@ -299,7 +315,8 @@ def make_restore(
 
     async def work(kube: Kube, here: str) -> Object:
         if await kube.get("Backup", here, wanted) is None:
-            backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == cluster]
+            source = await parent_or_self(kube, here, cluster) if in_place else cluster
+            backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == source]
             chosen = records.find_backup(wanted, backups)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
@@ -315,6 +332,13 @@ def make_restore(
         return await wait_for(kube, made, timeout) if wait else made
 
     _report_result(call(work, namespace, interrupted=_cancel_hint(obj)), wait=wait, as_json=as_json)
+
+
+async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
+    """Return the parent of a member, even if the member's own resource is gone, and otherwise the cluster itself."""
+    name, _, member = cluster.rpartition("-")
+    parent = await kube.get("DatabaseCluster", namespace, name) if name and member[1:].isdecimal() else None
+    return name if any(each["cluster"] == cluster for each in members(parent or {})) else cluster
 
 
 async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:

@@ -22,11 +22,12 @@ _IN_THE_STORE = (
 )
 
 
-def latest_for_target(cluster: str, namespace: str | None, target: Target) -> str:
+def latest_for_target(cluster: str, namespace: str | None, target: Target, *, in_place: bool = False) -> str:
     """Return the value to use for `--from`. Exits with an error if no Backup can reach the target."""
 
     async def work(kube: Kube, here: str) -> str:
-        backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == cluster]
+        source = await kubernetes.parent_or_self(kube, here, cluster) if in_place else cluster
+        backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == source]
         if any(is_sqlite_backup(status(b).get("backupName")) for b in backups):
             return "latest"  # The shipped changes are restored, and the Backup only identifies the cluster.
         name = _choose(cluster, backups, status(await kube.get("DatabaseCluster", here, cluster) or {}), target)
@@ -47,7 +48,9 @@ def _choose(cluster: str, backups: list[Object], cluster_status: Record, target:
             current_data=state.get("systemIdentifier") == cluster_status.get("systemIdentifier"),
         )
         for backup in backups
-        if backup["spec"].get("method") == "physical" and can_attempt_restore(backup) and (state := status(backup))
+        if (backup["spec"].get("method") == "physical" or "members" in status(backup))
+        and can_attempt_restore(backup)
+        and (state := status(backup))
     ]
     if not physical:
         raise Refused(

@@ -1,4 +1,4 @@
-"""Take a backup when a restore or a major upgrade has left the cluster's data without one.
+"""Take a backup when a restore or a major upgrade has left the cluster's data without one, or a shard is new.
 
 The need is derived from the cluster's Backups and Restores at every reconcile, so it survives a restart of the
 controller. `bootstrap.fromStore` and a major upgrade create their first Backup themselves, because they wait for it.
@@ -22,7 +22,7 @@ from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from matriarch.resources.members import PARENT_LABEL
+from matriarch.resources.members import PARENT_LABEL, members
 
 ATTEMPT = "matriarch.dev/base-backup"
 """The annotation on such a Backup: `<ID of the data>-<number of the attempt>`."""
@@ -44,14 +44,19 @@ def is_missing(context: BackupContext) -> bool:
 
 async def ensure(env: Env, context: BackupContext) -> bool:
     """Create the next Backup if one is due, and return whether it was created."""
-    if (replacement := _replacement(context)) is None or not _can_start(context):
+    if not _can_start(context):
+        return False
+    parent = context.cluster.metadata.labels.get(PARENT_LABEL) if context.cluster is not None else None
+    if (replacement := await _new_shard(env, context, parent) if parent else _replacement(context)) is None:
         return False
     data_id = _data_id(context, replacement)
     ours = {int(n): b for b in context.backups if (n := _attempt(b).removeprefix(f"{data_id}-")).isdecimal()}
     method = _method(context, _store(context), replacement.method)
     good = _good_backups(context, replacement)
     # A logical backup that succeeds in between does not end the attempts to give the WAL archive a base.
-    if (good and not ours) or any(_method_of(b) in (method, "physical") for b in (*good, *context.open)):
+    if (good and not ours) or any(
+        context.has_members or _method_of(b) in (method, "physical") for b in (*good, *context.open)
+    ):
         return False
     number = next_attempt([Attempt(number=n, failed_at=_failed_at(b)) for n, b in ours.items()], context.now)
     if number is None:
@@ -88,11 +93,27 @@ def backup_manifest(
     }
 
 
+async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacement | None:
+    """A sharded cluster that has backups gets no further restore point until each of its shards has one."""
+    if any(is_good_backup(backup) and is_base(context, backup) for backup in context.own):
+        return None
+    cluster = await env.kube.get("DatabaseCluster", context.namespace, parent) or {}
+    status = cluster.get("status") or {}
+    is_shard = any((m["cluster"], m["role"], m["ready"]) == (context.name, "shard", True) for m in members(cluster))
+    is_backed_up = "lastSuccessAt" in status.get("backup", {}) or "latest" in status.get("restorePoints", {})
+    return _Replacement("physical") if is_shard and is_backed_up else None
+
+
 def _replacement(context: BackupContext) -> _Replacement | None:
     if (cluster := context.cluster) is None:
         return None
     # A copy without a schedule is usually temporary, and its backup would never expire.
     is_scheduled = any(not schedule["spec"].get("suspend") for schedule in context.schedules)
+    if context.has_members:
+        filled = {
+            r["status"].get("targetUid") for r in context.restores if r.get("status", {}).get("phase") == Phase.COMPLETE
+        }
+        return _Replacement("physical") if is_scheduled and cluster.metadata.uid in filled else None
     restores = [
         restore
         for restore in context.restores
@@ -144,7 +165,7 @@ def _can_start(context: BackupContext) -> bool:
     if cluster is None or cluster.spec.backup is None or not cluster.spec.backup.stores:
         return False
     status, replica = cluster.status, cluster.spec.replica
-    if cluster.metadata.deletion_timestamp or PARENT_LABEL in cluster.metadata.labels or (replica and replica.enabled):
+    if cluster.metadata.deletion_timestamp or (replica and replica.enabled):
         return False
     is_bootstrapping = status.bootstrap is not None and status.bootstrap.phase in (
         BootstrapPhase.RESTORING,
@@ -173,7 +194,9 @@ def _schedules(context: BackupContext, store: str) -> dict[str, str]:
     assert context.defaults is not None
     default = context.defaults.backup_store
     return {
-        _method_of(s): s["metadata"]["name"] for s in context.schedules if (s["spec"].get("store") or default) == store
+        "physical" if context.has_members else _method_of(s): s["metadata"]["name"]
+        for s in context.schedules
+        if (s["spec"].get("store") or default) == store
     }
 
 

@@ -27,6 +27,7 @@ from matriarch.controller.metrics.backup import backup_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule import cron
+from matriarch.controller.topology.recovery.objectives import parent_facts
 from matriarch.decide.backup import encryption
 from matriarch.decide.backup.health import OVERDUE_AFTER, HealthFacts, backup_health, newest
 from matriarch.decide.backup.outcome import backup_defect, is_good_backup, is_unrestorable
@@ -73,9 +74,9 @@ async def report(env: Env, context: BackupContext) -> None:
         await prepare(env, context, place)
     keys = await store_keys.read_store_keys(env, context)
     healthy = _healthy(context)
-    # A parent has no store folder or archive. Its members report those, and the objectives, themselves.
+    # A parent has no store folder or archive. Its members report those themselves.
     with_data = replace(context, cluster=None, defaults=None) if context.has_members else context
-    aims = objectives.evaluate_objectives(with_data)
+    aims = objectives.evaluate_objectives(context, await parent_facts(context, env) if context.has_members else None)
     tended = await store_maintenance.maintain_stores(env, with_data)
     gone = await store_keys.missing_key_condition(env, context, keys, tended.stores)
     wanted = [

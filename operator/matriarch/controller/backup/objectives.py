@@ -26,14 +26,12 @@ class ObjectivesStatus:
     figures: dict[str, float]
 
 
-def evaluate_objectives(context: BackupContext) -> ObjectivesStatus:
+def evaluate_objectives(context: BackupContext, facts: ObjectiveFacts | None = None) -> ObjectivesStatus:
     """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
     if context.hibernates:  # nothing is written, so the age of the backups measures no risk
         return ObjectivesStatus((), None, {})
-    asked = context.cluster.spec.objectives if context.cluster is not None else None
-    rpo = seconds(asked.rpo) if asked is not None and asked.rpo else None
-    rto = seconds(asked.rto) if asked is not None and asked.rto else None
-    facts = _facts(context, rpo, rto)
+    facts = facts or objective_facts(context)
+    rpo, rto = facts.rpo, facts.rto
     lost = exposure(facts)
     figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
@@ -62,7 +60,8 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
     return {key: value for key, value in made.items() if value is not None}
 
 
-def _facts(context: BackupContext, rpo: int | None, rto: int | None) -> ObjectiveFacts:
+def objective_facts(context: BackupContext) -> ObjectiveFacts:
+    asked = context.cluster.spec.objectives if context.cluster is not None else None
     lost = _lost(context)
     good = [b for b in context.own if is_good_backup(b) and (b["status"].get("store") or {}).get("name") not in lost]
     cluster = context.cluster
@@ -70,8 +69,8 @@ def _facts(context: BackupContext, rpo: int | None, rto: int | None) -> Objectiv
     archive = cluster.status.wal_archive if cluster is not None else None
     return ObjectiveFacts(
         now=context.now,
-        rpo=rpo,
-        rto=rto,
+        rpo=seconds(asked.rpo) if asked is not None and asked.rpo else None,
+        rto=seconds(asked.rto) if asked is not None and asked.rto else None,
         covered_until=max((begun for b in good if (begun := _begun(b)) is not None), default=None),
         archive=any(is_base(context, b) for b in good),
         archive_works=conditions.get("ArchivingWal") == "True" and conditions.get(wal_gaps.TYPE) != "False",

@@ -56,12 +56,12 @@ async def reconcile_backup(key: Key, env: Env) -> float | None:
 async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
     """Reconcile all Backups of the cluster `key.name`, and report their overall health."""
     context = await gather(key.namespace, key.name, env)
+    if await base_backup.ensure(env, context):
+        context = await gather(key.namespace, key.name, env)
     if context.has_members:
         wait = await topology_backups.reconcile_backups(context, env)
         await health.report(env, context)
         return wait
-    if await base_backup.ensure(env, context):
-        context = await gather(key.namespace, key.name, env)
     again: list[float | None] = []
     failed: ApiError | None = None
     for uid in [backup["metadata"]["uid"] for backup in context.open]:

@@ -70,6 +70,13 @@ def with_archive(place: StoreLocation, cluster: DatabaseCluster | None) -> Store
         # The archive is configured for another store. A disabled archive, or one that stays in the store where it
         # began, could still be here.
         return place
+    return with_archive_keys(place, cluster)
+
+
+def with_archive_keys(place: StoreLocation, cluster: DatabaseCluster | None) -> StoreLocation:
+    """Like `with_archive`, for a location that is known to hold the archive."""
+    if cluster is None or place.key is None:
+        return place
     return replace(place, earlier=tuple(key for key in cluster.status.archive_keys or () if key != place.key))
 
 

@@ -32,7 +32,7 @@ from matriarch.kube.errors import NotFound
 from matriarch.resources import names
 from matriarch.resources.archive import keys as archive_keys
 
-_OTHERS = frozenset({"autoscaling", "backup", "bootstrap", "comparison", "majorUpgrade", "objectives"})
+_OTHERS = frozenset({"autoscaling", "backup", "bootstrap", "comparison", "majorUpgrade", "objectives", "restorePoints"})
 """The fields of other field managers."""
 _VOLATILE = ("lsn", "lagBytes", "lagSeconds", "summariesBehindBytes")
 OWN_CONDITIONS = frozenset(

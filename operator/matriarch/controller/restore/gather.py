@@ -224,10 +224,12 @@ def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
     The first Restore wins. Later ones are rejected instead of queued, because the situation will have changed by their
     turn. An earlier Restore yields if the Backup that it names is missing, since this one may be its correction.
     """
+    # The Restore of a lone shard has a child with the same target.
+    own = {each["uid"] for each in (restore["metadata"], *restore["metadata"].get("ownerReferences", ()))}
     ahead = [
         other
         for other in sorted(context.restores, key=creation_order)
-        if other["metadata"]["uid"] != restore["metadata"]["uid"]
+        if other["metadata"]["uid"] not in own
         and not is_finished(other)
         and (
             creation_order(other) < creation_order(restore) or (other.get("status") or {}).get("phase") == Phase.RUNNING

@@ -134,6 +134,12 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: boo
     return spec
 
 
+def spec_from_backup(checked: CheckedBackup) -> dict[str, Any]:
+    """Return the spec for a PostgreSQL backup whose cluster is unknown."""
+    spec = _base(None, checked, sqlite=False)
+    return {**spec, "bootstrap": _acceptable(spec["bootstrap"])}
+
+
 def _detach(member: dict[str, Any]) -> None:
     """Make the spec of a member that of a cluster on its own, which does not replicate with other writers."""
     member.pop("superuserAccess", None)

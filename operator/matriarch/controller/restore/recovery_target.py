@@ -9,10 +9,10 @@ the Restore was created is in WAL by the time the primary is asked.
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Any
 
 from matriarch.api.restore import Restore, SourceWal
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.agent_client import AgentCredentials
 from matriarch.controller.backup.context import beside_archive, gather
 from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
@@ -57,7 +57,7 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
     if moment is not None and not is_settled(moment, now):
         return unheard
     try:
-        answer = await _end_segment(env, context.namespace, context.name)
+        answer = await env.agents.end_segment(*await primary_agent(env, context.namespace, context.name))
     except (Refused, Unavailable):  # a switchover or an archiver restart; retried for a while
         return unheard
     if moment is None or is_settled(moment, datetime.fromtimestamp(float(answer["at"]), UTC)):
@@ -69,7 +69,8 @@ def _made(restore: Restore) -> datetime:
     return datetime.fromisoformat(restore.metadata.creation_timestamp or "")
 
 
-async def _end_segment(env: Env, namespace: str, cluster: str) -> dict[str, Any]:
+async def primary_agent(env: Env, namespace: str, cluster: str) -> tuple[AgentCredentials, str, str]:
+    """Return the credentials, name and address for a call to the primary's agent. Raises Unavailable."""
     lease = await env.kube.get("Lease", namespace, cluster)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
     credentials = agent_credentials(namespace, cluster, authority)
@@ -83,4 +84,4 @@ async def _end_segment(env: Env, namespace: str, cluster: str) -> dict[str, Any]
     ip = ((pod or {}).get("status") or {}).get("podIP")
     if not ip:
         raise Unavailable(f"{holder.instance} has no address")
-    return await env.agents.end_segment(credentials, holder.instance, ip)
+    return credentials, holder.instance, ip

@@ -14,7 +14,7 @@ from matriarch.api.restore import RecoveryTarget, Restore
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.backup.status import parse_time, restored_size
-from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive
+from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive, with_archive_keys
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.litestream import shipping_location
 from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup
@@ -26,6 +26,9 @@ from matriarch.kube.client import Object
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
+
+SOURCE_MEMBER = "matriarch.dev/source-member"
+"""On a member's Restore from a store: a member of the source that still exists, and has its account and keys."""
 
 _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>\d{10,20})")
 _WITHOUT_PHYSICAL = (
@@ -74,14 +77,19 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     found = restore.status.checked.folder if restore.status.checked is not None else None
     folder = "/".join(part for part in ((store.cluster or "").strip("/"), found) if part)
     match = _FOLDER.fullmatch(folder)
+    member = restore.metadata.annotations.get(SOURCE_MEMBER)
+    live = await env.kube.get("DatabaseCluster", namespace, member) if member else None
+    cluster = DatabaseCluster.model_validate(live) if live is not None else None
+    place = StoreLocation(
+        store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, azure=store.azure, local=store.local),
+        folder=folder,
+        key=store.key_secret if store.method != "litestream" else None,
+        cluster=restore.spec.target.cluster,
+        as_of=store.as_of,
+    )
     return RestoreSourceState(
-        place=StoreLocation(
-            store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, azure=store.azure, local=store.local),
-            folder=folder,
-            key=store.key_secret if store.method != "litestream" else None,
-            cluster=restore.spec.target.cluster,
-            as_of=store.as_of,
-        ),
+        place=with_archive_keys(place, cluster),
+        cluster=cluster,
         backup=store.backup_id or "latest",
         shipped=store.method == "litestream",
         physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),

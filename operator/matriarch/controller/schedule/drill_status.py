@@ -37,12 +37,12 @@ def drill_status(
         active = (previous.get("drill") or {}).get("active") or {}
         figures = report.drill if report is not None and plan.ended.passed else None
         last = _record(plan.ended, context, figures, backup, active.get("archiveBehindSeconds"))
-        records = _kept([last, *records])
+        records = kept_records([last, *records])
     made = {"drill": status or None, "lastDrill": last, "drills": records or None}
     return {key: value for key, value in made.items() if value is not None}
 
 
-def _kept(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def kept_records(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
     passed = next((n for n, r in enumerate(records) if r.get("result") == "Passed"), None)
     telling = next((n for n, r in enumerate(records) if is_conclusive(_last(r))), None)
     stay = {n for n in (passed, telling) if n is not None}

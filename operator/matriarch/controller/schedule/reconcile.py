@@ -30,7 +30,6 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.schedule import cron, drill_status
 from matriarch.controller.schedule import drill as schedule_drill
 from matriarch.controller.schedule import retention as schedule_retention
-from matriarch.controller.schedule.drill import DrillState
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.controller.topology import schedules as member_schedules
 from matriarch.decide.backup.chain import MAX_INCREMENTS
@@ -69,44 +68,79 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     if context.hibernates:
         schedule = schedule.model_copy(update={"spec": schedule.spec.model_copy(update={"suspend": True})})
     unsupported = await _share_with_members(found, schedule, context, env)
-    if context.has_members:  # the members' schedules run the drills
-        schedule = schedule.model_copy(update={"spec": schedule.spec.model_copy(update={"drill": None})})
+    if context.has_members:
+        return await _reconcile_parent(found, schedule, context, unsupported, env)
+    if parent := schedule.metadata.labels.get(member_schedules.SCHEDULE_OF):
+        env.queue.add_after(Key("BackupSchedule", key.namespace, parent), 2.0)  # it sums up this one's status
     drill = await schedule_drill.read_drill_state(found, schedule, context, env, cron.resumed_at(schedule, context.now))
     if drill.plan.ended is not None and drill.backup is not None:
         file = (drill.backup.get("status") or {}).get("backupName")
         await record_attempt(env, key.namespace, file, drill.job.report, "A drill")
     doubt = drill_status.retention_hold_reason(schedule, drill.status)
     retention = await schedule_retention.read_retention_state(schedule, context, env, doubt)
-    facts = _facts(found, schedule, context, retention)
-    plan = plan_schedule(replace(facts, refusal=facts.refusal or unsupported) if unsupported else facts)
+    plan = plan_schedule(_facts(found, schedule, context, retention))
     await clean_up(env, retention.job, delete=retention.outdated)
-    for name in plan.prune:
-        await env.kube.delete("Backup", key.namespace, name)
-    if plan.create is not None:
-        await _create(env, found, schedule, plan.create)
+    await _prune_and_create(env, found, schedule, plan)
     retains = plan.retention_after is not None
     if plan.retention_after is not None and (
         refused := await schedule_retention.start(env, found, schedule, context, plan.retention_after, doubt)
     ):  # leave retention unrecorded, so that the next reconcile retries it
         plan = replace(plan, retention_after=None)
         retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
-    await _report(env, found, schedule, context, plan, retention, drill, doubt)
+    await _report(
+        env,
+        found,
+        schedule,
+        context,
+        plan,
+        retention.status,
+        drill.status,
+        drill.conditions,
+        doubt,
+        exclusive=drill.plan.begin is not None or drill.plan.ended is not None,
+    )
     await schedule_drill.execute_drill_plan(env, found, schedule, context, drill)
-    METRICS.forget_schedule(key.namespace, key.name)  # the schedule may have pointed at another cluster
-    METRICS.schedules[key.namespace, schedule.spec.cluster, key.name] = {
-        **drill_status.drill_gauges(drill.status, asked=schedule.spec.drill is not None, overdue=drill.plan.overdue),
-        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
-    }
+    _publish_gauges(schedule, plan, drill.status, overdue=drill.plan.overdue)
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
         env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # the cluster's backup health may have changed
     again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
     if context.hibernates:
         again.append(CLUSTER_LOOK.total_seconds())  # a waking cluster triggers no event for its schedule
-    if context.has_members:
-        again.append(member_schedules.POLL)
     if retains or (retention.run is not None and retention.run.state == "active"):
         again.append(RETENTION_LOOK)
     return min(again, default=None)
+
+
+async def _reconcile_parent(
+    found: Object, schedule: BackupSchedule, context: BackupContext, unsupported: str, env: Env
+) -> float:
+    """Reconcile the schedule of a cluster with members, whose copies run the drills and apply retention."""
+    facts = _facts(found, schedule, context, RetentionState())
+    plan = plan_schedule(replace(facts, refusal=facts.refusal or unsupported or None))
+    expired = await member_schedules.expired_backups(schedule.metadata.name, context, env)
+    plan = replace(plan, retention_after=None, prune=tuple(sorted({*plan.prune, *expired})))
+    await _prune_and_create(env, found, schedule, plan)
+    copies = await member_schedules.read_copies(found, context, env)
+    await _report(env, found, schedule, context, plan, copies.retention, copies.drill, copies.conditions)
+    _publish_gauges(schedule, plan, copies.drill, overdue=any(c.reason == "DrillOverdue" for c in copies.conditions))
+    env.enqueue(OF_CLUSTER, context.namespace, context.name)
+    return min(member_schedules.POLL, plan.requeue.total_seconds()) if plan.requeue else member_schedules.POLL
+
+
+async def _prune_and_create(env: Env, found: Object, schedule: BackupSchedule, plan: SchedulePlan) -> None:
+    for name in plan.prune:
+        await env.kube.delete("Backup", schedule.metadata.namespace, name)
+    if plan.create is not None:
+        await _create(env, found, schedule, plan.create)
+
+
+def _publish_gauges(schedule: BackupSchedule, plan: SchedulePlan, drills: Mapping[str, Any], *, overdue: bool) -> None:
+    namespace, name = schedule.metadata.namespace, schedule.metadata.name
+    METRICS.forget_schedule(namespace, name)  # the schedule may have pointed at another cluster
+    METRICS.schedules[namespace, schedule.spec.cluster, name] = {
+        **drill_status.drill_gauges(drills, asked=schedule.spec.drill is not None, overdue=overdue),
+        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
+    }
 
 
 async def _share_with_members(found: Object, schedule: BackupSchedule, context: BackupContext, env: Env) -> str:
@@ -260,12 +294,15 @@ async def _report(
     schedule: BackupSchedule,
     context: BackupContext,
     plan: SchedulePlan,
-    retention: RetentionState,
-    drill: DrillState,
-    doubt: str,
+    retention: Mapping[str, Any],
+    drills: Mapping[str, Any],
+    drill_conditions: tuple[Condition, ...],
+    doubt: str = "",
+    *,
+    exclusive: bool = False,
 ) -> None:
     generation, previous = found["metadata"].get("generation", 0), found.get("status") or {}
-    wanted = [*readiness_conditions(plan.verdict), *drill.conditions]
+    wanted = [*readiness_conditions(plan.verdict), *drill_conditions]
     suspended = bool(schedule.spec.suspend)
     was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
     if context.hibernates:
@@ -288,7 +325,7 @@ async def _report(
     ]
     failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
     newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
-    retained = {"after": plan.retention_after} if plan.retention_after else dict(retention.status)
+    retained = {"after": plan.retention_after} if plan.retention_after else dict(retention)
     if doubt:
         retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
     since = cron.changed_at(schedule, context.now)
@@ -305,13 +342,13 @@ async def _report(
         "lastFailure": rfc3339(max(failures)) if failures else previous.get("lastFailure"),
         "active": [*plan.active, *([newest] if plan.create and newest else [])],
         "retention": retained or None,
-        **drill.status,
+        **drills,
     }
     status = {key: value for key, value in status.items() if value is not None}
     if status == previous:
         return
     metadata = {"name": schedule.metadata.name, "namespace": schedule.metadata.namespace}
-    if drill.plan.begin is not None or drill.plan.ended is not None:
+    if exclusive:
         metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill must begin and end only once
     await env.kube.apply_status({"kind": "BackupSchedule", "metadata": metadata, "status": status}, manager=MANAGER)
     if plan.verdict.standing is Readiness.STALLED:

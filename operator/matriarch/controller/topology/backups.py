@@ -6,11 +6,17 @@ The members of a sharded cluster then get a common restore point, to which a Res
 from __future__ import annotations
 
 import hashlib
-import json
+import re
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.controller.backup.context import PINNED_LABEL, BackupContext, cluster_store_location, is_pinned
+from matriarch.controller.backup.context import (
+    PINNED_LABEL,
+    BackupContext,
+    cluster_store_location,
+    is_finished,
+    is_pinned,
+)
 from matriarch.controller.backup.job import MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.backup.status import one_shot_conditions, parse_time, rfc3339
 from matriarch.controller.env import MANAGER, Env
@@ -20,7 +26,7 @@ from matriarch.controller.topology import restore_point
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.schedule import run_name
 from matriarch.decide.jobs import Phase
-from matriarch.decide.topology.backup import PHYSICAL_ONLY, Part, combine
+from matriarch.decide.topology.backup import PHYSICAL_ONLY, Part, combine, spec_to_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.repository.names import BackupName, new_id
@@ -35,6 +41,7 @@ PINNED_FOR = "matriarch.dev/pinned-for"
 async def reconcile_backups(context: BackupContext, env: Env) -> float | None:
     """Move the oldest unfinished Backup on, and return the seconds until the next reconcile."""
     await _pin_members_backups(context, env)
+    await _delete_orphaned_parts(context, env)
     if not context.open:
         return None
     backup = await run_once.mark_started(env, context.open[0])
@@ -91,11 +98,11 @@ def _refusal(backup: Object, context: BackupContext) -> Verdict | None:
 async def _back_up_members(backup: Object, status: Object, context: BackupContext, env: Env) -> Verdict | None:
     """Create the members' Backups, and list them in `status`. Return None once they are complete."""
     assert context.cluster_object is not None
-    sharded, current = _is_sharded(context), members(context.cluster_object)
+    sharded, current = _is_sharded(context), [m for m in members(context.cluster_object) if m["state"] != "Joining"]
     listed = {entry["name"]: entry["backup"] for entry in status.get("members") or ()}
     if sharded and "restorePoint" not in status:  # shards may have come or gone since the Backup began
         listed = {member["name"]: listed[member["name"]] for member in current if member["name"] in listed}
-        wanted = [m for m in current if m["state"] != "Joining" and m["name"] not in listed]
+        wanted = [m for m in current if m["name"] not in listed]
     else:
         wanted = [] if listed else [m for m in current if m["state"] == "Active" and "primary" in m]
     for member in wanted:
@@ -108,9 +115,12 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
         name = BackupName(context.now, new_id())
         status |= {"id": name.id, "backupName": str(name), "startedAt": rfc3339(context.now)}
     if "restorePoint" not in status:
-        status["clusterSpec"] = _spec_to_restore(context.cluster_object, len(listed))
+        status["clusterSpec"] = spec_to_restore(context.cluster_object, listed)
     found = {member: await env.kube.get("Backup", context.namespace, name) for member, name in listed.items()}
     parts = {member: part_of(found[member], name) for member, name in listed.items()}
+    for name in (m["name"] for m in current if sharded and m["state"] == "Leaving" and m.get("buckets") == 0):
+        if name in parts and parts[name].phase is Phase.FAILED:  # its deletion has interrupted its backup
+            parts[name] = Part(listed[name], Phase.PENDING, "its shard is being removed.")
     verdict = combine("Backup", list(parts.values()), needs_all=sharded)
     kept = [member for member in listed if verdict is not None or parts[member].phase is Phase.COMPLETE]
     status["members"] = [{"name": member, "backup": listed[member]} for member in kept]
@@ -130,22 +140,14 @@ def _member_backup(backup: Object, member: Mapping[str, Any]) -> Object:
         "annotations": annotations,
     }
     schedule, scheduled = (own.get("labels") or {}).get(SCHEDULE_LABEL), parse_time(annotations.get(SCHEDULED_FOR))
-    if schedule and scheduled:
+    if schedule:
         metadata["labels"][SCHEDULE_LABEL] = f"{schedule}-{member['name']}"
+    if schedule and scheduled:
         metadata["name"] = run_name(f"{schedule}-{member['name']}", scheduled)
     else:
         metadata["ownerReferences"] = owner_reference(backup)
     spec = {**backup["spec"], "cluster": member["cluster"], "method": "physical"}
     return {"kind": "Backup", "metadata": metadata, "spec": spec}
-
-
-def _spec_to_restore(cluster: Object, count: int) -> str:
-    """Return the cluster's spec, with the engine and the number of shards that the backup has."""
-    spec, engine = cluster["spec"], cluster["status"]["topology"].get("engine")
-    if engine != "pglogical":
-        sharded = {**spec["replication"].get("sharded", {}), "engine": engine, "shards": count - 1}
-        spec = {**spec, "replication": {**spec["replication"], "sharded": sharded}}
-    return json.dumps(spec, sort_keys=True)
 
 
 def _totals(statuses: list[Object]) -> Object:
@@ -178,6 +180,22 @@ async def _record(backup: Object, status: Object, verdict: Verdict | None, env: 
         await env.recorder.record(backup, reason, verdict.message, kind="Normal" if good else "Warning")
         if schedule := (metadata.get("labels") or {}).get(SCHEDULE_LABEL):
             env.enqueue("BackupSchedule", metadata["namespace"], schedule)
+
+
+async def _delete_orphaned_parts(context: BackupContext, env: Env) -> None:
+    """Delete the unfinished Backups of members that have left. They would wait for their cluster."""
+    if not (current := {member["cluster"] for member in members(context.cluster_object or {})}):
+        return
+
+    def orphan(backup: Object) -> Object | None:
+        cluster, metadata = backup["spec"]["cluster"], backup["metadata"]
+        is_part = (metadata.get("labels") or {}).get(names.BACKUP_OF_LABEL) == cluster
+        has_left = cluster not in current and re.fullmatch(rf"{re.escape(context.name)}-[sw]\d+", cluster)
+        return backup if is_part and has_left and not is_finished(backup) else None
+
+    for part in await env.kube.list("Backup", context.namespace, keep=orphan):
+        if await env.kube.get("DatabaseCluster", context.namespace, part["spec"]["cluster"]) is None:
+            await env.kube.delete("Backup", context.namespace, part["metadata"]["name"], uid=part["metadata"]["uid"])
 
 
 async def _pin_members_backups(context: BackupContext, env: Env) -> None:

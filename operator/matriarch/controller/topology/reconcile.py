@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping
+from dataclasses import replace
 
 import asyncpg
 
@@ -20,6 +21,8 @@ from matriarch.controller.topology.access import members_of
 from matriarch.controller.topology.comparison import reconcile_comparison
 from matriarch.controller.topology.home import follow_home
 from matriarch.controller.topology.journal import StoredJournal, release_abandoned
+from matriarch.controller.topology.recovery import periodic
+from matriarch.controller.topology.recovery.lost_members import LostMembers, find_lost_members
 from matriarch.controller.topology.restored_members import members_being_restored
 from matriarch.controller.topology.status import report
 from matriarch.controller.topology.view import TopologyView, check_spec, read_view
@@ -48,12 +51,14 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         await objects.write_services(view, env)
         await release_abandoned(env, view.blueprint.namespace, journal)
         health.wake(env, resource)
+        periodic.wake(env, resource)
         if not (restoring := member_being_converted(view)):
             restoring = await members_being_restored(view, journal, env)
             await _choose_engine(view, journal, env)
-        await _write_members(view, journal, env, restoring)
+        lost = await _write_members(view, journal, env, restoring)
         outcome = Outcome(members={}) if restoring else await _run_engine(view, journal, env)
         outcome = await follow_home(view, journal, withhold_clients(view, outcome), env)
+        outcome = replace(outcome, problems=(*lost.problems, *outcome.problems))
         if await _record_states(view, journal, outcome, env):
             await _write_members(view, journal, env)
     except (Refused, Corrupt) as error:
@@ -93,7 +98,8 @@ async def _choose_engine(view: TopologyView, journal: StoredJournal, env: Env) -
 
 async def _write_members(
     view: TopologyView, journal: StoredJournal, env: Env, restoring: Mapping[str, Mapping[str, str]] | None = None
-) -> None:
+) -> LostMembers:
+    lost = await find_lost_members(view, journal, env)
     b, engine = view.blueprint, journal.state.get("engine")
     states = next_states(journal.members, view.wanted, frozenset(view.members), engine_chosen=engine is not None)
     own = dict(b.cluster.spec.parameters or {})
@@ -107,14 +113,16 @@ async def _write_members(
             removed=state == "Removed",
         )
         for name, state in states.items()
+        if name not in lost.withheld
     }
     journal.state["members"] = states
     await journal.save()  # before a member exists, so that none is ever forgotten
     for name, manifest in manifests.items():
-        manifest["metadata"]["annotations"] |= (restoring or {}).get(name, {})
+        manifest["metadata"]["annotations"] |= (restoring or lost.annotations).get(name, {})
         await objects.write_member(view, name, manifest, env)
         if states[name] == "Removed":
             await objects.delete_member(view, name, env)
+    return lost
 
 
 async def _run_engine(view: TopologyView, journal: StoredJournal, env: Env) -> Outcome:

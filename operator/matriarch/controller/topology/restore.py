@@ -1,27 +1,30 @@
-"""Restore a Backup of a multi-primary or sharded cluster into a new cluster, with one Restore for each member.
+"""Restore a multi-primary or sharded cluster into a new cluster, with one Restore for each member.
 
 The members' Restores check their backups first. Only then is the new parent created. It creates the members, which wait
-for those Restores to fill them, and its engine connects them once all have their data.
+for those Restores to fill them, and its engine connects them once all have their data. `recovery/` chooses the
+sources, and restores a single shard.
 """
 
 from __future__ import annotations
 
-import json
-
 from matriarch.api.cluster.topology import has_members
-from matriarch.api.restore import Restore
+from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
-from matriarch.controller.backup.context import OF_CLUSTER
+from matriarch.controller.backup.context import OF_CLUSTER, creation_time
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.backup.status import one_shot_conditions, rfc3339
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
-from matriarch.controller.restore.new_cluster import RESTORED_BY, RESTORED_FROM, apply_overrides
+from matriarch.controller.restore.new_cluster import RESTORED_BY, RESTORED_FROM, apply_overrides, spec_from_backup
 from matriarch.controller.restore.source import ended_before
-from matriarch.controller.topology.backups import child_name, owner_reference, part_of
+from matriarch.controller.topology.backups import part_of
+from matriarch.controller.topology.recovery import shard_restore
+from matriarch.controller.topology.recovery.sources import Sources, choose_sources
+from matriarch.controller.topology.restored_members import EMPTY_SHARDS
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Step
+from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -37,7 +40,11 @@ async def concerns_members(restore: Restore, env: Env) -> bool:
     spec, namespace = restore.spec, restore.metadata.namespace
     if restore.status.step is not None and restore.status.step != Step.CHECK:
         return restore.status.step in (MEMBERS, CONNECT)
+    if spec.source.store is not None and spec.source.store.parent:
+        return True
     if spec.in_place is not None:
+        if await shard_restore.find_shard(restore, env) is not None:
+            return True
         target = await env.kube.get("DatabaseCluster", namespace, spec.target.cluster)
         if target is not None and (has_members(target) or PARENT_LABEL in target["metadata"].get("labels", {})):
             return True
@@ -78,8 +85,11 @@ async def _source(restore: Restore, env: Env) -> Object | None:
 async def _advance(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
     namespace, name = restore.metadata.namespace, restore.spec.target.cluster
     if restore.spec.in_place is not None:
+        if (shard := await shard_restore.find_shard(restore, env)) is not None:
+            status["step"] = MEMBERS
+            return await shard_restore.advance(found, restore, shard, await _source(restore, env), env)
         raise Refused(
-            "A multi-primary or sharded cluster, or one of its members, cannot be restored in place, because the "
+            "Of a multi-primary or sharded cluster, only a lost shard can be restored in place, because the "
             "members would no longer agree. Nothing was changed. Restore the parent's Backup into a new cluster.",
             reason="UnsupportedByMode",
         )
@@ -101,28 +111,38 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
     status["step"] = CONNECT
     if ready.get("status") != "True":
         return Verdict(Readiness.WORKING, "ClusterNotReady", f"DatabaseCluster {name}: {ready.get('message', '')}")
-    return Verdict(Readiness.READY, "Complete", f"DatabaseCluster {name} is restored and ready.")
+    status["rtoSeconds"] = round((env.now() - creation_time(found)).total_seconds())
+    if point := status.get("restorePoint"):
+        data = f"It has the writes up to the restore point of {point['createdAt']}."
+    else:
+        status |= {key: c["status"][key] for c in own for key in ("rpoSeconds", "recovered") if key in c["status"]}
+        data = "It has the data of one writer, without the changes that had yet to reach it."
+    return Verdict(Readiness.READY, "Complete", f"DatabaseCluster {name} is restored and ready. {data}")
 
 
 async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
     """Create the members' Restores, and the parent once they have checked their backups."""
     namespace, name = restore.metadata.namespace, restore.spec.target.cluster
     backup = await _source(restore, env)
-    if backup is None:
+    if backup is None and restore.spec.source.store is None:
         raise Refused("The Backup was deleted before it was checked. Nothing was restored.", reason="MissingBackup")
-    if verdict := combine("Backup", [part_of(backup, backup["metadata"]["name"])]):
+    if backup is not None and (verdict := combine("Backup", [part_of(backup, backup["metadata"]["name"])])):
         return verdict
     if await env.kube.get("ConfigMap", namespace, topology.journal(name)) is not None:
         raise Refused(f"The data of an earlier cluster {name} is kept: name a new cluster.", reason="TargetExists")
-    manifests, cluster = _member_restores(found, restore, backup), _new_cluster(restore, backup)
-    await env.kube.create(cluster, dry_run=True)
-    status |= {"step": MEMBERS, "backupName": backup["status"]["backupName"]}
+    status["step"] = MEMBERS
+    if isinstance(sources := await choose_sources(found, restore, backup, env), Verdict):
+        return sources
+    if sources.spec is not None:
+        await env.kube.create(_new_cluster(restore, sources, sources.spec), dry_run=True)
+    status |= sources.status
     children = []
-    for manifest in manifests:
+    for manifest in sources.restores:
         await create_if_absent(env, manifest)
         children.append(await env.kube.get("Restore", namespace, manifest["metadata"]["name"]) or manifest)
     if all(child.get("status", {}).get("step") == Step.CREATE and not _failed(child) for child in children):
-        await create_if_absent(env, cluster)
+        spec = sources.spec or _spec_from_backups(children)
+        await create_if_absent(env, _new_cluster(restore, sources, spec))
     verdict = combine("Restore", [part_of(child, child["metadata"]["name"]) for child in children])
     assert verdict is not None  # none can complete without the cluster
     return verdict
@@ -132,44 +152,23 @@ def _failed(restore: Object) -> bool:
     return bool(restore["status"].get("phase") == Phase.FAILED)
 
 
-def _member_restores(found: Object, restore: Restore, backup: Object) -> list[Object]:
-    """Every member of a sharded cluster is restored. Of writers, one becomes `w1`, and the others join it."""
-    spec, point = found["spec"], backup["status"].get("restorePoint")
-    if point is not None and "recoveryTarget" in spec:
-        raise Refused(
-            "The members of a sharded cluster are consistent only at a Backup's restore point. Nothing was restored. "
-            "Remove recoveryTarget.",
-            reason="UnsupportedByMode",
-        )
-    sources = {entry["name"]: entry["backup"] for entry in backup["status"]["members"]}
-    name, overrides = restore.spec.target.cluster, spec["target"].get("overrides")
-    return [
-        {
-            "kind": "Restore",
-            "metadata": {
-                "name": child_name(restore.metadata.name, member),
-                "namespace": restore.metadata.namespace,
-                "labels": {PARENT_LABEL: name},
-                "ownerReferences": owner_reference(found),
-            },
-            "spec": {
-                **spec,
-                "source": {"backup": {"name": source}},
-                "target": {"cluster": topology.member_cluster(name, member)}
-                | ({"overrides": overrides} if overrides else {}),
-                **({"recoveryTarget": {"name": point["name"]}} if point is not None else {}),
-            },
-        }
-        for member, source in (sources if point is not None else {"w1": sources[min(sources)]}).items()
-    ]
+def _spec_from_backups(children: list[Object]) -> Object:
+    checked = (CheckedBackup.model_validate(child["status"]["checked"]) for child in children)
+    return spec_from_backup(max(checked, key=lambda backup: backup.size_bytes or 0))
 
 
-def _new_cluster(restore: Restore, backup: Object) -> Object:
-    stored = json.loads(backup["status"]["clusterSpec"])
-    spec = {key: value for key, value in stored.items() if key not in ("hibernate", "services")}
-    if restore.spec.target.overrides is not None:
-        apply_overrides(spec, restore.spec.target.overrides)
-    annotations = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: backup["status"]["backupName"]}
+def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
+    spec, target = {k: v for k, v in stored.items() if k not in ("hibernate", "services")}, restore.spec.target
+    if target.overrides is not None:
+        apply_overrides(spec, target.overrides)
+        if target.overrides.replication is not None:  # a recorded one describes the data, and so takes precedence
+            spec.setdefault("replication", target.overrides.replication.model_dump(by_alias=True, exclude_none=True))
+    if target.hold_scheduled_jobs:
+        spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
+    annotations = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: sources.status["backupName"]}
+    filled = {child["spec"]["target"]["cluster"].rpartition("-")[2] for child in sources.restores}
+    if empty := {f"s{n + 1}" for n in range(spec["replication"].get("sharded", {}).get("shards", 0))} - filled:
+        annotations[EMPTY_SHARDS] = ",".join(sorted(empty))
     metadata = {"name": restore.spec.target.cluster, "namespace": restore.metadata.namespace}
     return {"kind": "DatabaseCluster", "metadata": {**metadata, "annotations": annotations}, "spec": spec}
 

@@ -2,33 +2,30 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
-from typing import cast
+from datetime import datetime, timedelta
 
 import asyncpg
 
+from matriarch.api.backup.spec import RestorePoint
 from matriarch.api.cluster.defaults import wal_archive
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.backup.context import BackupContext, creation_time
-from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.backup.status import parse_time
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
-from matriarch.decide.topology.backup import is_archived, restore_point_name
+from matriarch.controller.topology.recovery import points
+from matriarch.decide.topology.backup import restore_point_name
+from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources.members import members as listed_members
-from matriarch.topology.engine import Members, Operation, ShardingEngine, load_engine
+from matriarch.topology.engine import Members, Operation
 
 MAX_ATTEMPTS = 20
 ARCHIVED_WITHIN = timedelta(minutes=30)
+RECORDED_WITHIN = timedelta(minutes=1)  # an older image cannot record the point, and its Backups must still complete
 READY_WITHIN = timedelta(hours=24)
-
-_ARCHIVE = """
-SELECT last_archived_wal, pg_walfile_name(pg_current_wal_lsn()) AS current,
-       current_setting('archive_command') AS command
-FROM pg_stat_archiver
-"""
 
 
 def archive_store(context: BackupContext) -> str | None:
@@ -43,9 +40,9 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
         members = await read_members(context.cluster_object, env)
         with env.places.waiting():
             if "restorePoint" in status:
-                verdict = await _check_archives(members, status)
+                verdict = await _confirm(status, members, context.cluster_object, env)
             else:
-                verdict = await _create(backup, status, members, context, env)
+                verdict = await _create(backup, status, members, context.cluster_object, env)
     except (Unavailable, asyncpg.PostgresError) as error:
         cause = getattr(error, "message", None) or str(error)
         verdict = Verdict(Readiness.WORKING, "RestorePointPending", f"Cannot confirm the restore point yet: {cause}.")
@@ -56,55 +53,43 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
     return verdict
 
 
-async def _create(backup: Object, status: Object, members: Members, context: BackupContext, env: Env) -> Verdict:
-    expected = {entry["name"] for entry in status["members"]}
-    settled = all(m["state"] == "Active" and "primary" in m for m in listed_members(context.cluster_object or {}))
-    place = (env, context.namespace, context.name, Operation("backup", f"Backup/{backup['metadata']['name']}"))
-    same_members = expected == {member.name for member in members.topology.members}
-    if not (settled and same_members and await journal.acquire(*place)):
-        message = "Waiting until all members are active, and no other operation runs."
-        return Verdict(Readiness.WORKING, "RestorePointPending", message)
-    try:
-        # Recorded first: recovery stops at the first point of a name, so an interrupted attempt must not be repeated.
-        status["attempt"] = status.get("attempt", 0) + 1
-        target = {key: backup["metadata"][key] for key in ("name", "namespace")}
-        await env.kube.apply_status({"kind": "Backup", "metadata": target, "status": status}, manager=MANAGER)
-        name = restore_point_name(backup["metadata"]["name"], status["attempt"])
-        timelines = await _timelines(members)
-        await cast("ShardingEngine", load_engine(members.topology.engine)).create_restore_point(members, name)
-    finally:
-        await journal.release(*place)
-    segments = {}
-    for member in members.topology.members:
-        async with members.connect(member) as session:
-            segments[member.name] = await session.fetchval("SELECT pg_walfile_name(pg_switch_wal() - 1)")
-    if timelines == {member: segment[:8] for member, segment in segments.items()}:
-        status["restorePoint"] = {"name": name, "createdAt": rfc3339(context.now), "segments": segments}
-    return Verdict(Readiness.WORKING, "RestorePointPending", "Waiting for the members to archive the restore point.")
+async def _create(backup: Object, status: Object, members: Members, cluster: Object, env: Env) -> Verdict:
+    metadata, expected = backup["metadata"], {entry["name"] for entry in status["members"]}
+    running = {member["name"] for member in listed_members(cluster) if "primary" in member}
+    operation = Operation("backup", f"Backup/{metadata['name']}")
+    place = (env, metadata["namespace"], cluster["metadata"]["name"], operation)
+    if not (COORDINATOR in expected and expected <= running and await journal.acquire(*place)):
+        return _pending("Waiting until all members have a primary, and no other operation runs.")
+    # Recorded first: recovery stops at the first point of a name, so an interrupted attempt must not be repeated.
+    status["attempt"] = status.get("attempt", 0) + 1
+    target = {key: metadata[key] for key in ("name", "namespace")}
+    await env.kube.apply_status({"kind": "Backup", "metadata": target, "status": status}, manager=MANAGER)
+    name = restore_point_name(metadata["name"], status["attempt"])
+    point = await points.create(cluster, points.only(members, expected), name, operation, env)
+    status["restorePoint"] = point.model_dump(by_alias=True)
+    return _pending("Waiting for the members to archive the restore point.")
 
 
-async def _timelines(members: Members) -> dict[str, str]:
-    found = {}
-    for member in members.topology.members:
-        async with members.connect(member) as session:
-            found[member.name] = (await session.fetch(_ARCHIVE))[0]["current"][:8]
-    return found
-
-
-async def _check_archives(members: Members, status: Object) -> Verdict | None:
+async def _confirm(status: Object, members: Members, cluster: Object, env: Env) -> Verdict | None:
     """Remove the restore point from `status` if a member failed over or left, so that a new one is created."""
-    by_name = {member.name: member for member in members.topology.members}
-    for name, segment in status["restorePoint"]["segments"].items():
-        row = None
-        if name in by_name:
-            async with members.connect(by_name[name]) as session:
-                row = await session.fetchrow(_ARCHIVE)
-        if row is None or row["current"][:8] != segment[:8]:
-            del status["restorePoint"]
-            return Verdict(Readiness.WORKING, "RestorePointPending", f"Member {name} changed its primary; retrying.")
-        if "matriarch-wal" not in row["command"]:  # any other command discards the WAL
-            message = f"Member {name} does not archive WAL: see its condition ArchivingWal, then create a new Backup."
-            return Verdict(Readiness.STALLED, "RestorePointFailed", message)
-        if not is_archived(segment, row["last_archived_wal"]):
-            return Verdict(Readiness.WORKING, "RestorePointPending", f"Member {name} has yet to archive {segment}.")
+    point = RestorePoint.model_validate(status["restorePoint"])
+    try:
+        if waiting := await points.awaited_segment(members, point):
+            return _pending(waiting)
+    except points.PointLostError as error:
+        del status["restorePoint"]
+        return _pending(str(error))
+    except Refused as error:
+        return Verdict(Readiness.STALLED, error.reason, f"{error} Then create a new Backup.")
+    try:
+        if point.positions:  # release 0.3 did not note them
+            await points.record(cluster, point, env)
+    except Unavailable as error:
+        if env.now() - datetime.fromisoformat(point.created_at) < RECORDED_WITHIN:
+            raise
+        status["warnings"] = [f"A Restore from the store alone needs target.overrides.replication: {error}"[:500]]
     return None
+
+
+def _pending(message: str) -> Verdict:
+    return Verdict(Readiness.WORKING, "RestorePointPending", message)

@@ -11,6 +11,9 @@ from matriarch.decide.jobs import Phase
 from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL
 
+EMPTY_SHARDS = "matriarch.dev/empty-shards"
+"""On a restored parent: the shards that had no data at the restore point, separated by commas."""
+
 
 async def members_being_restored(view: TopologyView, journal: StoredJournal, env: Env) -> dict[str, dict[str, str]]:
     """Return the annotations that make each member wait for its Restore, until all of them have completed.
@@ -29,7 +32,8 @@ async def members_being_restored(view: TopologyView, journal: StoredJournal, env
     }
     phases = {restore.get("status", {}).get("phase") for restore in restores.values()}
     needed = view.wanted if view.mode == "sharded" else view.wanted[:1]
-    if Phase.FAILED in phases or restores.keys() != set(needed):
+    empty = b.cluster.metadata.annotations.get(EMPTY_SHARDS, "").split(",")
+    if Phase.FAILED in phases or restores.keys() != set(needed) - set(empty):
         raise Refused(
             "The Restore that should fill this cluster failed or was deleted, or `shards` changed meanwhile. Delete "
             "the cluster, and create a new Restore with another name for it.",

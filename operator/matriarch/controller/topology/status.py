@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.controller.backup.status import parse_time, rfc3339
@@ -24,7 +25,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
     """Write the status if it changed, and return the verdict."""
     b, before = view.blueprint, own_fields(view.resource.get("status") or {})
     facts = TopologyFacts(
-        members=tuple(view.member_facts(name, state) for name, state in journal.members.items()),
+        members=tuple(_member_facts(view, name, state) for name, state in journal.members.items()),
         problems=tuple(
             Verdict(Readiness.STALLED if p.needs_user else Readiness.WORKING, p.reason, p.message[:2000])
             for p in outcome.problems
@@ -56,6 +57,14 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
     if _comparable(before, ignored) != _comparable(status, ignored):
         await write(view.resource, status, env)
     return verdict
+
+
+def _member_facts(view: TopologyView, name: str, state: str) -> MemberFacts:
+    """A lost shard's own advice is that for an ordinary cluster. `recovery/lost_members.py` reports it instead."""
+    facts = view.member_facts(name, state)
+    if view.mode == "sharded" and state != "Joining" and facts.verdict.reason == "DataMissing":
+        return replace(facts, verdict=Verdict(Readiness.WORKING, "DataMissing", "Its volumes are gone."))
+    return facts
 
 
 def _from_members(view: TopologyView, members: tuple[MemberFacts, ...]) -> Object:

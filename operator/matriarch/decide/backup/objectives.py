@@ -28,6 +28,12 @@ class DrillMeasurement:
     rpo: float | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Exposure:
+    seconds: float | None
+    cause: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObjectiveFacts:
     """The inputs of the compliance check."""
@@ -51,6 +57,8 @@ class ObjectiveFacts:
     """One that has `spec.drill`."""
     has_unrestorable: bool = False
     """Whether a backup does not count because it failed to restore."""
+    of_members: Exposure | None = None
+    """Set for a multi-primary or sharded cluster, which has no archive of its own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,6 +77,8 @@ class Compliance:
 
 
 def exposure(facts: ObjectiveFacts) -> float | None:
+    if facts.of_members is not None:
+        return facts.of_members.seconds
     if facts.archive and facts.archive_works:
         return float(facts.archive_waits + ARCHIVE_DELAY)
     if facts.covered_until is None:
@@ -106,7 +116,7 @@ def _verdict(
 ) -> tuple[Literal["True", "False", "Unknown"], str, str]:
     caused_by_drill = facts.has_unrestorable and drill is None and bool(facts.drills)
     if facts.rpo is not None and (lost is None or lost > facts.rpo) and not caused_by_drill:
-        return "False", "RpoMissed", f"More than {facts.rpo} s of writes could be lost: {_why(facts)}"
+        return "False", "RpoMissed", f"More than {facts.rpo} s of writes could be lost: {exposure_cause(facts)}"
     if drill is None and facts.drills:
         failed = newest(facts.drills)
         assert failed is not None
@@ -139,7 +149,9 @@ def _verdict(
     return "True", "Met", "The potential data loss and the results of the latest drill are within the objectives."
 
 
-def _why(facts: ObjectiveFacts) -> str:
+def exposure_cause(facts: ObjectiveFacts) -> str:
+    if facts.of_members is not None:
+        return facts.of_members.cause
     if facts.archive and facts.archive_works:
         return "WAL waits to be archived, or the objective is below the normal archiving delay of one minute."
     if facts.archive:

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
 
 from matriarch.decide.jobs import Phase
+from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness, Verdict
+
+POINT_INTERVAL = timedelta(seconds=45)
+"""With polling and archiving, this leaves the newest restore point at most about a minute old."""
 
 PHYSICAL_ONLY = (
     "A multi-primary or sharded cluster has only physical backups, because a dump of one member does not restore the "
@@ -47,3 +54,13 @@ def is_archived(segment: str, last_archived: str | None) -> bool:
     """Return whether the archive has `segment`. `last_archived` can also name a history or backup label file."""
     last = last_archived or ""
     return len(last) >= len(segment) and last[:8] == segment[:8] and last[: len(segment)] >= segment
+
+
+def spec_to_restore(cluster: Mapping[str, Any], members: Collection[str]) -> str:
+    """Return the cluster's spec as JSON, with its engine, and with enough shards for these members."""
+    spec, engine = cluster["spec"], cluster["status"]["topology"].get("engine")
+    if COORDINATOR in members:
+        shards = max((int(name[1:]) for name in members if name != COORDINATOR), default=1)
+        sharded = {**spec["replication"].get("sharded", {}), "engine": engine, "shards": shards}
+        spec = {**spec, "replication": {**spec["replication"], "sharded": sharded}}
+    return json.dumps(spec, sort_keys=True)

@@ -60,6 +60,9 @@ def restore(
             help="Let a physical or SQLite in-place restore replace data that cannot be backed up.",
         ),
     ] = False,
+    accept_data_loss: Annotated[
+        bool, typer.Option("--accept-data-loss", help="Restore a lost shard although its last commits may be missing.")
+    ] = False,
     application: Annotated[
         str | None,
         typer.Option("--application", help="Labels of workloads to stop during an in-place restore, such as app=shop."),
@@ -129,6 +132,8 @@ def restore(
     to_sqlite = store is not None and modes.is_sqlite(to)
     if to_sqlite:
         modes.refuse(context, modes.RESTORE_SQLITE)
+    if accept_data_loss and (name is None or not in_place):
+        usage("--accept-data-loss requires the NAME of a lost shard, and --in-place.")
     if reuse is not None and to_directory is None:
         usage("--reuse copies files into a new data directory and requires --to-directory DIR.")
     if store is not None:
@@ -233,7 +238,7 @@ def restore(
     from matriarch.cli.kubernetes import cluster, restore_source
 
     if source == "latest" and moment is not None:
-        source = restore_source.latest_for_target(name, namespace, moment)
+        source = restore_source.latest_for_target(name, namespace, moment, in_place=in_place)
     cluster.make_restore(
         name,
         source,
@@ -241,6 +246,7 @@ def restore(
         to=new or name,
         in_place=in_place,
         skip_safety=skip_safety_backup,
+        accept_data_loss=accept_data_loss,
         application=labels,
         moment=moment,
         max_rate=max_rate,

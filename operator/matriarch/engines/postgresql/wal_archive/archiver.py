@@ -16,6 +16,7 @@ timeline ended. They are acknowledged without an upload, the latter once the nex
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import time
 from collections.abc import Callable
@@ -24,13 +25,16 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.jsonclass import decode
 from matriarch.engines.postgresql.wal_archive import plan
 from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.engines.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
+from matriarch.engines.postgresql.wal_archive.point_records import name_of
 from matriarch.engines.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
 from matriarch.engines.postgresql.wal_archive.segment import zero_after_record
 from matriarch.engines.postgresql.wal_archive.wal_directory import FileId, WalDirectory
 from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.jobs.locate_spec import PointRecord, unpack
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import history_file
 
@@ -171,6 +175,22 @@ class Archiver:
         try:
             await self._in_thread(store)
         except MatriarchError as error:
+            return ArchiveResponse("no", str(error))
+        return ArchiveResponse("ok")
+
+    async def store_record(self, packed: str) -> ArchiveResponse:
+        """Store the record of a restore point. See `point_records.py`."""
+        if (repository := self._repository) is None:
+            return ArchiveResponse("no", self._error or "the archiver is starting")
+
+        def store() -> None:
+            text = unpack(packed)
+            if not repository.has(name := name_of(decode(PointRecord, json.loads(text)))):
+                repository.put(name, text.encode())
+
+        try:
+            await self._in_thread(store)
+        except (MatriarchError, ValueError) as error:
             return ArchiveResponse("no", str(error))
         return ArchiveResponse("ok")
 

@@ -16,6 +16,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.engines.postgresql.wal_archive import objects
 from matriarch.engines.postgresql.wal_archive.listing import read_listing
 from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED, WalName
+from matriarch.engines.postgresql.wal_archive.point_records import list_records
 from matriarch.engines.postgresql.wal_archive.wal_repository import system_of
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.format import Header, canonical
@@ -110,18 +111,19 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
 
         yield manifest.body.name, encryption.dek, encryption.slots, prove
     seen: set[str] = set()
-    encrypted = [s for s in read_listing(store).files if s.key.endswith(ENCRYPTED)]
+    files = [*((s.key, s.name) for s in read_listing(store).files), *list_records(store).items()]
+    encrypted = [(key, file) for key, file in files if key.endswith(ENCRYPTED)]
     system = system_of(store) if encrypted else 0
-    for stored in encrypted:
-        peeked = objects.peek(stored.name, read_head(store, stored.key, _BEGINNING))
+    for key, file in encrypted:
+        peeked = objects.peek(file, read_head(store, key, _BEGINNING))
         if peeked.header.dek_id in seen:
             continue
         seen.add(peeked.header.dek_id)
 
-        def trust(dek: Dek, name: WalName = stored.name, header: Header = peeked.header) -> None:
+        def trust(dek: Dek, name: WalName = file, header: Header = peeked.header) -> None:
             objects.authenticate_header(name, header, dek, system)
 
-        yield f"WAL from {stored.name}", peeked.header.dek_id, peeked.slots, trust
+        yield f"WAL from {file}", peeked.header.dek_id, peeked.slots, trust
 
 
 def add_slot(store: Store, what: str, dek_id: str, own: Slots, old: tuple[Kek, ...], new: Kek) -> None:

@@ -15,6 +15,7 @@ from matriarch.decide.restore.wal_gaps import find_gaps
 from matriarch.engines.postgresql.wal_archive import expire
 from matriarch.engines.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.engines.postgresql.wal_archive.listing import histories
+from matriarch.engines.postgresql.wal_archive.point_records import expire_records
 from matriarch.engines.postgresql.wal_archive.restorable import base_of
 from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
@@ -59,6 +60,8 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     )
     gaps = _gaps(store, keys, snapshot)
     turn = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
+    if task.delete and snapshot.plan.frozen is None:
+        expire_records(store, snapshot.known)
     return MaintenanceResult(
         backups=len(snapshot.known.manifests),
         head=integrity.head(store, snapshot.known, task.expected.head),

@@ -16,7 +16,7 @@ from typing import Literal
 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
 
-Kind = Literal["segment", "partial", "label", "history"]
+Kind = Literal["segment", "partial", "label", "history", "record"]  # point_records.py has the last
 
 ENCRYPTED = ".zst.enc"
 PLAIN = ".zst"

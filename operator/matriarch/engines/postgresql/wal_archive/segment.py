@@ -31,6 +31,9 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
         _check_wal(name, data, system)
     elif name.kind == "history":
         _check_history(name, data)
+    elif name.kind == "record":
+        if len(data) > TEXT_LIMIT:
+            raise _bad(name, "it is too large")
     elif len(data) > TEXT_LIMIT or not data.startswith(b"START WAL LOCATION: "):
         raise _bad(name, "it is not a backup history file")
 

@@ -7,6 +7,7 @@ Each request and each reply is one line:
                                     `no` ends with (<reason>) if a retry cannot help.
     last <segment> <lsn>            ok <segment> | no <message>
                                     The cluster has shut down for good, with its last record at <lsn>.
+    record <packed JSON>            ok | no <message>
     status leads|follows            An ArchiverReport as JSON. The argument sets this member's role.
     status                          The same, without changing the role.
     trail                           A FollowerReport as JSON, from a follower of another site's archive.
@@ -31,7 +32,7 @@ from matriarch.engines.postgresql.wal_archive.follower import ArchiveFollower
 
 log = logging.getLogger(__name__)
 
-_LINE = 512
+_LINE = 1 << 16
 
 
 async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyncio.Server:
@@ -64,6 +65,9 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str
         case ["last", name, lsn] if archiver is not None and lsn.isdecimal():
             result = await archiver.store_last(name, int(lsn))
             return f"ok {name}" if result.word == "ok" else f"no {result.why}"
+        case ["record", packed] if archiver is not None:
+            result = await archiver.store_record(packed)
+            return f"{result.word} {result.why}"
         case ["fetch", name]:
             found = await fetcher.fetch(name)
             if found.reason:

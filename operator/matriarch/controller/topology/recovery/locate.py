@@ -1,0 +1,142 @@
+"""Run the Job that finds a restore point and the members' backups in a store, for a Restore."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from matriarch.api.backup.spec import Backup
+from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.restore import Restore
+from matriarch.common.errors import Refused
+from matriarch.controller.backup import store
+from matriarch.controller.backup.context import creation_time, gather
+from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import clean_up, create_job, read_job
+from matriarch.controller.jobs.template import image, job_template
+from matriarch.controller.restore.source import SOURCE_MEMBER
+from matriarch.controller.topology.backups import child_name, owner_reference
+from matriarch.decide.backup.plan import START_WITHIN
+from matriarch.decide.jobs import check_dependency, why_failed
+from matriarch.decide.topology.members import COORDINATOR
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.jobs.locate_spec import Located, LocateTask, unpack
+from matriarch.kube.client import Object
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.resources.jobs.job import job_name
+from matriarch.resources.members import PARENT_LABEL
+from matriarch.resources.topology import member_cluster
+
+
+@dataclass(frozen=True, slots=True)
+class ParentStore:
+    """Where a parent's members have their folders. `place.folder` is that of one member, or empty."""
+
+    place: StoreLocation
+    namespace: str
+    parent: str
+    live: str | None
+    """A member that still exists. The Jobs use its ServiceAccount and its earlier archive keys."""
+
+    def source(self, located: str) -> Object:
+        """Return the `source` of a member's Restore, for an entry of `Located.sources`."""
+        (member, system, backup), place = located.split(), self.place
+        found = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure", "local"})
+        folder = store.folder(self.namespace, member_cluster(self.parent, member), system)
+        found |= {"cluster": folder, "method": "physical", "backupId": backup}
+        if place.key is not None:
+            found["keySecret"] = place.key.model_dump(by_alias=True, exclude_none=True)
+        return {"store": found | ({"asOf": place.as_of} if place.as_of else {})}
+
+
+async def parent_store(restore: Restore, backup: Object | None, env: Env) -> ParentStore:
+    """Return the store of `source.store.parent`, or that of the parent's Backup. Raises Refused."""
+    here, given = restore.metadata.namespace, restore.spec.source.store
+    if given is not None and given.parent:
+        if given.backup_id or given.method not in (None, "physical"):
+            message = "With source.store.parent, the recoveryTarget selects the backups: remove backupId and method."
+            raise Refused(message, reason="UnsupportedByMode")
+        namespace, _, parent = given.parent.rpartition("/")
+        place: StoreLocation | None = StoreLocation(
+            store=BackupStore(name="source", s3=given.s3, gcs=given.gcs, azure=given.azure, local=given.local),
+            folder=(given.cluster or "").strip("/"),
+            key=given.key_secret,
+            cluster=parent,
+            as_of=given.as_of,
+        )
+    elif backup is not None:
+        namespace, parent = here, backup["spec"]["cluster"]
+        first = min(backup["status"]["members"], key=lambda entry: entry["name"])
+        part = await env.kube.get("Backup", here, first["backup"])
+        place = store.location_of(Backup.model_validate(part)) if part is not None else None
+    else:
+        place = None
+    if place is None:
+        message = "Name a complete Backup or a BackupSchedule of the parent, or set source.store.parent."
+        raise Refused(f"The source names no store of a cluster with members. {message}", reason="MissingBackup")
+    for member in (COORDINATOR, "w1") if namespace in ("", here) else ():
+        if live := await env.kube.get("DatabaseCluster", here, member_cluster(parent, member)):
+            place = store.with_archive_keys(place, DatabaseCluster.model_validate(live))
+            return ParentStore(place, here, parent, live["metadata"]["name"])
+    return ParentStore(place, namespace or here, parent, None)
+
+
+async def locate(restore: Object, source: ParentStore, task: LocateTask, env: Env) -> Located | Verdict:
+    """Return the result with the whole spec, or why there is none yet. A large spec takes one Job for each page."""
+    first = await _run_job(restore, source, task, env)
+    if isinstance(first, Verdict) or not first.pages:
+        return first
+    packed = first.spec
+    for number in range(1, first.pages):
+        more = replace(task, folder=first.folder, name=first.name, page=number)
+        if isinstance(page := await _run_job(restore, source, more, env), Verdict):
+            return page
+        packed += page.spec
+    return replace(first, spec=unpack(packed))
+
+
+async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: Env) -> Located | Verdict:
+    namespace, uid = restore["metadata"]["namespace"], restore["metadata"]["uid"]
+    target = restore["spec"]["target"]["cluster"]
+    name, place = job_name(target, "locate", uid, task.page + 1), replace(source.place, folder="")
+    status = await read_job(env, namespace, name, uid, env.now())
+    await clean_up(env, status)
+    if status.report is not None and status.report.located is not None:
+        return status.report.located
+    if status.job is not None and not status.active:
+        return Verdict(Readiness.STALLED, *why_failed(status.job, status.result, "search"))
+    is_late = env.now() - creation_time(restore) > START_WITHIN
+    standing = Readiness.STALLED if is_late else Readiness.WORKING
+    if status.job is not None and status.job.waiting:
+        return Verdict(standing, "SearchingStore", status.job.waiting)
+    if status.job is None:
+        for need in await store.needs(env.kube, namespace, place):
+            if (missing := check_dependency(need)) is not None:
+                return replace(missing, standing=standing)
+        context = await gather(namespace, source.live or target, env)
+        parent = ClusterIdentity(namespace=source.namespace, name=source.parent, uid="")
+        template = job_template(env, context, place, task, name=name, owner=restore, source=parent)
+        # `spec.image` may be older than this kind of Job. The Job is kept, because a second could choose differently.
+        await create_job(env, replace(template, image=image(env, None), keep=True))
+    return Verdict(Readiness.WORKING, "SearchingStore", f"Job {name} is searching the store.")
+
+
+def member_restore(
+    restore: Object, parent: str, member: str, source: Object, target: Object | None, live: str | None = None
+) -> Object:
+    """Return the Restore that fills one member of `parent`. `target` is its recovery target."""
+    spec = {key: value for key, value in restore["spec"].items() if key not in ("inPlace", "recoveryTarget")}
+    overrides = {k: v for k, v in (spec["target"].get("overrides") or {}).items() if k != "replication"}
+    spec["target"] = {"cluster": member_cluster(parent, member)} | ({"overrides": overrides} if overrides else {})
+    return {
+        "kind": "Restore",
+        "metadata": {
+            "name": child_name(restore["metadata"]["name"], member),
+            "namespace": restore["metadata"]["namespace"],
+            "labels": {PARENT_LABEL: parent},
+            "annotations": {SOURCE_MEMBER: live} if live else {},
+            "ownerReferences": owner_reference(restore),
+        },
+        "spec": {**spec, "source": source} | ({"recoveryTarget": target} if target else {}),
+    }

@@ -1,0 +1,57 @@
+"""Sum up the drills and the retention of the members' schedules for the parent's. Pure.
+
+`copies` has the status of each member's BackupSchedule by its name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+Status = Mapping[str, Any]
+
+_SLOWEST = ("downloadSeconds", "replaySeconds", "checkSeconds", "rtoSeconds", "rpoSeconds")
+
+
+def drill_state(copies: Mapping[str, Status]) -> dict[str, Any]:
+    """Return `status.drill`. A request is handled once every member has handled it."""
+    states = [copy.get("drill") or {} for copy in copies.values()]
+    handled = {state.get("handled") for state in states}
+    found = {
+        "handled": handled.pop() if len(handled) == 1 else None,
+        "active": next((state["active"] for state in states if "active" in state), None),
+        "nextRun": min((state["nextRun"] for state in states if "nextRun" in state), default=None),
+        "lastRun": max((state["lastRun"] for state in states if "lastRun" in state), default=None),
+    }
+    return {key: value for key, value in found.items() if value is not None}
+
+
+def drill_record(copies: Mapping[str, Status]) -> dict[str, Any] | None:
+    """Return the result of the members' latest drills, or None while it is incomplete. One failure fails the whole."""
+    records = {name: copy["lastDrill"] for name, copy in copies.items() if "lastDrill" in copy}
+    for name, record in records.items():
+        if record["result"] != "Passed":
+            return {**record, "message": f"{name}: {record.get('message', '')}"[:1024]}
+    is_one_round = len({record.get("scheduledFor") for record in records.values()}) == 1
+    if len(records) < len(copies) or not is_one_round or "active" in drill_state(copies):
+        return None
+    last = max(records.values(), key=lambda record: record["finishedAt"])
+    return {
+        **{key: last[key] for key in ("result", "reason", "finishedAt", "scheduledFor") if key in last},
+        "message": f"The backups of all {len(records)} members were restored and checked, each on its own.",
+        "startedAt": min(record["startedAt"] for record in records.values()),
+        "sizeBytes": sum(record.get("sizeBytes", 0) for record in records.values()),
+        **{key: max(record.get(key, 0) for record in records.values()) for key in _SLOWEST},
+    }
+
+
+def retention_state(copies: Mapping[str, Status]) -> dict[str, Any]:
+    """Return `status.retention`. A backup counts as kept while every member keeps one."""
+    runs = {name: copy["retention"] for name, copy in copies.items() if "retention" in copy}
+    found: dict[str, Any] = {}
+    for key, pick in (("finishedAt", min), ("kept", min), ("deleted", max), ("expiringTotal", max)):
+        if values := [run[key] for run in runs.values() if key in run]:
+            found[key] = pick(values)
+    if frozen := [f"{name}: {run['frozen']}" for name, run in runs.items() if "frozen" in run]:
+        found["frozen"] = frozen[0][:1024]
+    return found

@@ -1,0 +1,127 @@
+"""A lost shard, and the restore of a sharded or a multi-primary cluster from nothing but its store."""
+
+import os
+import subprocess
+import sys
+from datetime import UTC, datetime
+
+import pytest
+
+from dev import images
+from dev.kubectl import condition, holds, wait
+from dev.product import Cluster, one_shot, resource
+from tests.e2e.topology.test_member_backups import TIMEOUT, ids, make_cluster, migrate, run
+from tests.topology.citus.bank import IMAGE_VARIABLE
+
+__all__ = ["make_cluster"]
+
+pytestmark = pytest.mark.timeout(850)
+
+NEEDS_CITUS = pytest.mark.skipif(not os.environ.get(IMAGE_VARIABLE), reason=f"set {IMAGE_VARIABLE}")
+
+
+def matriarch(cluster, *arguments):
+    command = [sys.executable, "-m", "matriarch.cli.main", *arguments, "-n", cluster.namespace]
+    environment = {**os.environ, "KUBECONFIG": str(cluster.kubectl.kubeconfig)}
+    return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=TIMEOUT, check=False)
+
+
+def insert(cluster, numbers):
+    async def write(connection):
+        for number in numbers:
+            await connection.execute("INSERT INTO item VALUES ($1, 'live')", number)
+
+    cluster.database().run(write)
+
+
+def back_up(cluster):
+    """Take a Backup that counts as one of the schedule `rare`."""
+    schedule = resource("BackupSchedule", "rare", {"cluster": "shop", "cron": "0 0 29 2 *"})
+    cluster.kubectl.apply(schedule, namespace=cluster.namespace)
+    backup = resource("Backup", "first", {"cluster": "shop"})
+    backup["metadata"]["labels"] = {"matriarch.dev/schedule": "rare"}
+    assert "warnings" not in one_shot(cluster.kubectl, backup, cluster.namespace, timeout=TIMEOUT)["status"]
+
+
+def wait_until_archived(member):
+    database = member.database()
+    segment = database.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    query = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
+    wait(f"{segment} in the archive", lambda: database.value(query) or None, timeout=TIMEOUT, poll=1)
+
+
+def wait_for_point(cluster):
+    now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+    def points():
+        return cluster.status().get("restorePoints", {})
+
+    wait(
+        "a point",
+        lambda: points().get("coveredUntil", "") > now or None,
+        timeout=TIMEOUT,
+        poll=1,
+        show=lambda: str(points()),
+    )
+
+
+@pytest.fixture
+def restore_elsewhere(kubectl, namespace):
+    """Delete the cluster and its Backups, and restore it in a namespace that has only the two Secrets."""
+    elsewhere = f"{namespace}-new"
+    kubectl.run("create", "namespace", elsewhere)
+
+    def restore(live):
+        for name in ("s3", "shop-backup-key"):
+            secret = {**kubectl.need("secret", name, namespace), "metadata": {"name": name}}
+            kubectl.apply(secret, namespace=elsewhere)
+        store = {"s3": live.get()["spec"]["backup"]["stores"][0]["s3"], "keySecret": {"name": "shop-backup-key"}}
+        kubectl.run("delete", "backupschedule,databasecluster,backup", "--all", "-n", namespace, "--ignore-not-found")
+        copy, source = Cluster(kubectl, elsewhere, "shop"), {"store": {**store, "parent": f"{namespace}/shop"}}
+        run(copy, "Restore", "shop", {"source": source, "target": {"cluster": "shop"}})
+        return copy
+
+    yield restore
+    kubectl.run("delete", "namespace", elsewhere, "--wait=false")
+
+
+@pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
+def test_a_shard_is_lost_and_then_the_namespace(ground, make_cluster, restore_elsewhere, engine):
+    spec = {"objectives": {"rpo": "5m"}}
+    if engine == "citus":
+        images.export(image := images.archived(os.environ[IMAGE_VARIABLE]))
+        spec["image"] = ground.load(image)
+    sharded = {"engine": engine, "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
+    live = make_cluster({"mode": "sharded", "sharded": sharded}, **spec)
+    migrate(live, backup={"enabled": False})
+    assert condition(live.get(), "ObjectivesMet")["reason"] == "RpoMissed"
+    back_up(live)
+    insert(live, range(40))
+    wait_until_archived(Cluster(live.kubectl, live.namespace, "shop-s2"))
+    assert condition(live.get(), "ObjectivesMet")["reason"] == "NotDrilled"
+
+    live.kubectl.run("delete", "pvc,pod", "-n", live.namespace, "-l", "matriarch.dev/cluster=shop-s2", "--wait=false")
+    wait("the loss", lambda: not holds(live.get(), "Available") or None, timeout=TIMEOUT, show=live.describe)
+    command = ("restore", "shop-s2", "--from", "latest", "--in-place", "--yes", "--accept-data-loss")
+    restored = matriarch(live, *command)
+    assert restored.returncode == 0, restored.stderr
+    assert ids(live) == list(range(40))
+
+    insert(live, range(40, 80))
+    wait_for_point(live)  # needs a new backup of the restored shard
+    assert ids(restore_elsewhere(live)) == list(range(80))
+
+
+def test_writers_are_drilled_and_come_back_with_their_archived_writes(make_cluster, restore_elsewhere):
+    live = make_cluster({"mode": "multi-primary"}, objectives={"rpo": "5m"})
+    migrate(live, backup={"enabled": False})
+    back_up(live)
+    writers = [Cluster(live.kubectl, live.namespace, f"shop-w{n}") for n in (1, 2)]
+    insert(writers[1], range(40))
+    drilled = matriarch(live, "drill", "rare")
+    assert drilled.returncode == 0, drilled.stdout + drilled.stderr
+    wait("the objectives", lambda: holds(live.get(), "ObjectivesMet") or None, timeout=TIMEOUT, show=live.describe)
+    assert live.status()["objectives"]["measuredRpoSeconds"] <= 300
+    wait_until_archived(writers[0])
+    copy = restore_elsewhere(live)
+    assert ids(Cluster(copy.kubectl, copy.namespace, "shop-w2")) == list(range(40))
