@@ -40,6 +40,7 @@ class Reason(enum.StrEnum):
     VERSION_UNSUPPORTED = "VersionUnsupported"  # the version of the format, the server or a tool
     PERMISSION_DENIED = "PermissionDenied"  # the role cannot read something that the backup must include
     DATABASE_CLOSED = "DatabaseClosed"  # a database allows no connections, and will be replaced after this backup
+    FOREIGN_PARTITIONS = "ForeignPartitions"  # a table has rows on other servers, which a dump would lack
     TARGET_NOT_EMPTY = "TargetNotEmpty"
     DATABASE_NOT_FOUND = "DatabaseNotFound"  # the SQLite file does not exist
     DATABASE_IN_USE = "DatabaseInUse"  # a process has the SQLite file open, so it cannot be replaced

@@ -151,7 +151,7 @@ async def refuse_closed(session: Session) -> None:
     """)  # noqa: S608 - made of constants
     if closed := [row[0] for row in rows]:
         raise Refused(
-            f"The backup would omit databases that allow no connections: {_format_names(closed)}. To include one, run "
+            f"The backup would omit databases that allow no connections: {format_names(closed)}. To include one, run "
             f"ALTER DATABASE {quote(closed[0])} ALLOW_CONNECTIONS true. To omit it on purpose, run ALTER DATABASE "
             f"{quote(closed[0])} IS_TEMPLATE true. On the command line, choose the others with --database. "
             "A physical backup includes all databases.",
@@ -192,7 +192,7 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
             for name in closed
         )
         raise Refused(
-            f"The safety backup could not read {_format_names(closed)}, so nothing was replaced. Before you create a "
+            f"The safety backup could not read {format_names(closed)}, so nothing was replaced. Before you create a "
             f"new Restore, run {opens}.",
             reason=Reason.DATABASE_CLOSED,
         )
@@ -202,10 +202,10 @@ async def omission_warnings(server: Server, session: Session, included: Sequence
     """Return warnings about apparent application data that a backup of all databases omits."""
     warnings = []
     if closed := await _closed(session):
-        warnings.append(f"Databases that allow no connections are not in the backup: {_format_names(closed)}.")
+        warnings.append(f"Databases that allow no connections are not in the backup: {format_names(closed)}.")
     if POSTGRES not in included and (tables := await _extension_tables_in_postgres(server)):
         warnings.append(
-            f"Tables of extensions in the database postgres are not in the backup: {_format_names(tables)}. "
+            f"Tables of extensions in the database postgres are not in the backup: {format_names(tables)}. "
             "Physical backups include them."
         )
     return warnings
@@ -296,7 +296,7 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
     if not failed:
         return None
     return (
-        f"ANALYZE of {database} failed for {_format_names(failed)}: {why}. If an index calls a function that needs a "
+        f"ANALYZE of {database} failed for {format_names(failed)}: {why}. If an index calls a function that needs a "
         "search path, set one (ALTER FUNCTION … SET search_path), or autovacuum will fail too."
     )
 
@@ -304,21 +304,21 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
 def empty_views_warning(database: str, views: Sequence[str]) -> str:
     return (
         f"Materialized views in {database} that read foreign tables will be restored without rows: "
-        f"{_format_names(list(views))}. Run REFRESH MATERIALIZED VIEW after a restore."
+        f"{format_names(list(views))}. Run REFRESH MATERIALIZED VIEW after a restore."
     )
 
 
 def dangling_oid_warning(database: str, columns: Sequence[str]) -> str:
     return (
         f"Columns in {database} of type regclass or similar contain OIDs of dropped objects. A restore may "
-        f"reuse those OIDs, so it does not compare them: {_format_names(list(columns))}."
+        f"reuse those OIDs, so it does not compare them: {format_names(list(columns))}."
     )
 
 
 def xml_warning(database: str, columns: Sequence[str]) -> str:
     return (
         f"Columns in {database} contain xml values with a leading blank line. A restore loses that line and "
-        f"does not compare these columns: {_format_names(list(columns))}."
+        f"does not compare these columns: {format_names(list(columns))}."
     )
 
 
@@ -342,6 +342,6 @@ async def _extension_tables_in_postgres(server: Server) -> list[str]:
     return [row[0] for row in rows]
 
 
-def _format_names(names: list[str]) -> str:
+def format_names(names: list[str]) -> str:
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
     return ", ".join(names[:5]) + more

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.common.errors import Corrupt
+from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.load.restore import compare_database
 from matriarch.engines.postgresql.logical import roles
@@ -42,6 +42,7 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
         "CREATE TABLE near AS SELECT 1 AS i",
         "CREATE TABLE parts (i int) PARTITION BY LIST (i)",
         f"CREATE FOREIGN TABLE part PARTITION OF parts DEFAULT SERVER files OPTIONS (filename '{far}')",
+        "COMMENT ON FOREIGN TABLE part IS 'matriarch: backed up elsewhere'",
         "CREATE VIEW between AS SELECT i FROM far JOIN near USING (i)",
         'CREATE MATERIALIZED VIEW "of Far" AS SELECT i FROM between',
         'CREATE MATERIALIZED VIEW of_view AS SELECT i FROM "of Far"',
@@ -59,7 +60,7 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
     look = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname COLLATE \"C\""
     without = [("of Far", False), ("of_near", True), ("of_parts", False), ("of_view", False)]
     assert target.sql(look, database="app") == without
-    (said,) = [w for w in opened.body.warnings if "foreign" in w]
+    (said,) = [w for w in opened.body.warnings if "foreign tables" in w]
     assert '"public"."of Far", "public"."of_parts", "public"."of_view"' in said
     assert "REFRESH MATERIALIZED VIEW" in said
 
@@ -256,3 +257,24 @@ def test_a_restore_that_fails_by_a_row_does_not_tell_what_is_in_it(target: Postg
         do_restore(store, target, amcheck=False)
     assert "Mustermann" not in str(error.value)
     assert "Mustermann" not in (target.folder / "log").read_text()
+
+
+@pytest.mark.parametrize("form", ["plain", "directory"])
+@pytest.mark.parametrize("link", ["PARTITION OF nested DEFAULT", "() INHERITS (parent)"])
+def test_a_table_with_rows_on_another_server_needs_consent(target, tmp_path, form, link):
+    target.sql("CREATE DATABASE app")
+    target.sql(
+        "CREATE FOREIGN DATA WRAPPER w",
+        "CREATE SERVER far FOREIGN DATA WRAPPER w",
+        "CREATE TABLE parent (i int)",
+        "CREATE TABLE root (i int) PARTITION BY LIST (i)",
+        "CREATE TABLE nested PARTITION OF root DEFAULT PARTITION BY LIST (i)",
+        f"CREATE FOREIGN TABLE cold {link} SERVER far",
+        database="app",
+    )
+    back_up = partial(make_backup, local(tmp_path / "store"), target, servers=[target.server()], task={"form": form})
+    with pytest.raises(Refused) as caught:
+        back_up()
+    assert caught.value.reason == "ForeignPartitions"
+    target.sql("COMMENT ON FOREIGN TABLE cold IS 'Old rows. matriarch: backed up elsewhere'", database="app")
+    assert any("public.cold" in warning for warning in back_up().body.warnings)

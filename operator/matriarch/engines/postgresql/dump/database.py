@@ -32,6 +32,7 @@ from matriarch.engines.postgresql.dump.copy_text import BackgroundCopyText, Rows
 from matriarch.engines.postgresql.dump.directory_objects import Parts
 from matriarch.engines.postgresql.dump.parallel import TABLES, ParallelDump, plan_page_ranges
 from matriarch.engines.postgresql.dump.protected_views import copy_protected_views, find_protected_views
+from matriarch.engines.postgresql.dump.remote_rows import check_remote_rows
 from matriarch.engines.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
 from matriarch.engines.postgresql.logical import extensions, fingerprint, roles
 from matriarch.engines.postgresql.logical.fingerprint import DumpedTable
@@ -75,6 +76,8 @@ async def dump_database(
             before = await read_server_facts(session)
             async with session.transaction(isolation="repeatable_read", readonly=not as_owner):
                 await _add_roles(session, packer, roles_made, warn)
+                for warning in await check_remote_rows(session, name):
+                    warn(warning)
                 here = server.at(before.address)
                 scope = await read_scope(session, name, warn) if as_owner else DumpScope()
                 database = await _dump(here, session, before, name, label, packer, tracker, stop, parts, warn, scope)
