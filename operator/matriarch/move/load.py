@@ -23,6 +23,7 @@ from matriarch.move.findings import format_key
 from matriarch.move.large_values import encode_large_row
 from matriarch.move.plan import TablePlan
 from matriarch.move.source import Source
+from matriarch.move.target import TargetTable
 from matriarch.move.values import LargeValue
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
@@ -56,31 +57,31 @@ _RELATED = """
                  WHERE contype = 'f' AND (conrelid = ANY($1) OR confrelid = ANY($1)))
 """
 _PARTITIONS = "SELECT ARRAY(SELECT relid::oid FROM unnest($1::oid[]) AS parent, pg_partition_tree(parent))"
-_ADVANCE_SEQUENCE = """
+ADVANCE_SEQUENCE = """
     SELECT setval(seqrelid, least($2, seqmax)) FROM pg_sequence
     WHERE seqrelid = $1::text::regclass AND seqincrement > 0
       AND $2 >= coalesce(pg_sequence_last_value(seqrelid), seqstart)
 """
 
 
-async def tables_read_by_load(session: Session, plans: Sequence[TablePlan]) -> set[int]:
+async def tables_read_by_load(session: Session, tables: Sequence[TargetTable]) -> set[int]:
     """Return the tables, their partitions, and the other side of each foreign key that the load validates."""
-    oids = [plan.target.oid for plan in plans]
+    oids = [table.oid for table in tables]
     return {*oids, *await session.fetchval(_PARTITIONS, oids), *await session.fetchval(_RELATED, oids)}
 
 
-async def prepare_tables(session: Session, plans: Sequence[TablePlan], *, disable_triggers: bool) -> list[str]:
+async def prepare_tables(session: Session, tables: Sequence[TargetTable], *, disable_triggers: bool) -> list[str]:
     """Empty the tables and remove their foreign keys, indexes and triggers. Return the statements that restore them."""
-    oids = [plan.target.oid for plan in plans]
+    oids = [table.oid for table in tables]
     steps = [step for query in (_FOREIGN_KEYS, _INDEXES) for step in await session.fetch(query, oids)]
     partitions = await session.fetchval(_PARTITIONS, oids) if disable_triggers else []
     steps += await session.fetch(_TRIGGERS, oids + partitions)
     # Functions in CHECK constraints and defaults expect the application's search path.
-    schema = plans[0].target.schema
+    schema = tables[0].schema
     await session.execute("SELECT set_config('search_path', format('%I, public', $1::text), true)", schema)
     for remove, _ in steps:
         await session.execute(remove)
-    await session.execute(f"TRUNCATE {', '.join(plan.target.own_rows for plan in plans)}")
+    await session.execute(f"TRUNCATE {', '.join(table.own_rows for table in tables)}")
     return [restore for _, restore in reversed(steps)]
 
 
@@ -133,4 +134,4 @@ async def advance_sequences(session: Session, source: Source, plan: TablePlan) -
     """Advance the table's sequences past every ID that SQLite has given out. A sequence never moves back."""
     for name, column in plan.columns.items():
         if column.sequence is not None and (highest := source.highest_id(plan.source, name)) is not None:
-            await session.execute(_ADVANCE_SEQUENCE, column.sequence, highest)
+            await session.execute(ADVANCE_SEQUENCE, column.sequence, highest)

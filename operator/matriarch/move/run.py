@@ -200,7 +200,7 @@ class _Move:
         if not self.session.is_in_transaction():
             await self.session.execute("BEGIN")
         if pending:
-            oids = await load.tables_read_by_load(self.session, [table.plan for table in pending])
+            oids = await load.tables_read_by_load(self.session, [table.plan.target for table in pending])
             async with all_rows_visible(self.session, oids):
                 await self._load(pending)
         with self._phase("commit"):
@@ -221,7 +221,7 @@ class _Move:
                         reason=Reason.TARGET_NOT_EMPTY,
                     )
             restore_statements = await load.prepare_tables(
-                self.session, plans, disable_triggers=self.options.disable_triggers
+                self.session, [plan.target for plan in plans], disable_triggers=self.options.disable_triggers
             )
             for table in tables:
                 if await load.copy_table(self.session, self.source, table.plan, self.tracker) != table.checksum.rows:

@@ -8,6 +8,7 @@ import typer
 
 from matriarch.cli import modes
 from matriarch.cli.commands.target import NO_DATABASE, database_url
+from matriarch.cli.commands.topology_export import export
 from matriarch.cli.options import Json, Name, Namespace, wants_json
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
@@ -79,3 +80,6 @@ def plan(
         usage("Only PostgreSQL can be converted. Use `matriarch move` first.")
     else:
         command.plan_url(url or usage(NO_DATABASE), options, as_json=as_json)
+
+
+topology_app.command()(export)

@@ -1,0 +1,193 @@
+"""Copy all rows of a cluster with members into the tables of an ordinary database, in one transaction.
+
+The application's own migrations create those tables, so they have the constraints that sharding left out, and none of
+an engine's triggers. Members have no common snapshot. The sources are therefore read a second time before the commit,
+and must equal what the target stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.databases import format_names
+from matriarch.engines.postgresql.row_security import all_rows_visible
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.move import load
+from matriarch.move.copy_format import Checksum
+from matriarch.move.plan import HISTORY_TABLES
+from matriarch.move.target import TargetTable, has_rows
+from matriarch.postgres.sql import quote
+from matriarch.topology.export import rules
+from matriarch.topology.export.catalog import Catalog, read_catalog
+
+REFUSED = "ExportRefused"
+
+_QUEUED_CHUNKS = 8
+_ALLOW_FOREIGN_TABLES = """
+    SELECT set_config(name, 'view', false) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'
+"""
+_ALLOW_VIEWS = "SELECT set_config(name, '', false) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'"
+_MATERIALIZED_VIEWS = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' ORDER BY c.oid"
+
+
+@dataclass(frozen=True, slots=True)
+class ExportResult:
+    rows: dict[str, int]  # by table
+    warnings: list[str]
+
+
+async def export(sources: Sequence[Server], target: Server, tracker: ProgressTracker, *, replace: bool) -> ExportResult:
+    """Copy the rows of the first source, and compare the result with all of them. Raises Refused or Unavailable."""
+    with ExitStack() as stack:
+        sessions = []
+        for server in (*sources, target):
+            if server.database is None:
+                raise Refused(f"The URL of {server.address} names no database.", reason=Reason.BAD_SPEC)
+            sessions.append(session := await server.connect(name="matriarch export"))
+            stack.callback(session.terminate)  # Rolls back an open transaction.
+        try:
+            return await _export(sessions[:-1], sessions[-1], tracker, replace=replace)
+        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
+            raise _explain(error) from None
+
+
+async def _export(sources: list[Session], target: Session, tracker: ProgressTracker, *, replace: bool) -> ExportResult:
+    tracker.step("check")
+    catalogs, catalog = [await read_catalog(source) for source in sources], await read_catalog(target)
+    if obstacles := dict.fromkeys(rules.obstacles(catalogs, catalog)):
+        raise Refused(f"Nothing was copied. {' '.join(obstacles)}", reason=REFUSED)
+    for source in sources:
+        await source.execute(_ALLOW_FOREIGN_TABLES)
+    tables = list(catalog.tables.values())
+    await target.execute(f"{_ALLOW_VIEWS}; BEGIN; LOCK {', '.join(catalog.tables)}")
+    views = [row[0] for row in await target.fetch(_MATERIALIZED_VIEWS)]
+    async with all_rows_visible(target, await load.tables_read_by_load(target, tables)):
+        if not replace:
+            await _require_no_rows(target, tables)
+        restore_statements = await load.prepare_tables(target, tables, disable_triggers=True)
+        tracker.step("copy")
+        for table in tables:
+            await _copy(sources[0], target, catalogs[0].tables[table.identifier], tracker)
+        tracker.step("constraints")
+        tracker.note = ""
+        for statement in (f"ANALYZE {', '.join(catalog.tables)}", *restore_statements):
+            await target.execute(statement)
+        await _set_sequences(target, catalogs, catalog)
+        tracker.step("verify")
+        await target.execute("SET LOCAL search_path = ''")
+        rows = await _verify(list(zip(sources, catalogs, strict=True)), target, tables, tracker)
+    await target.execute("COMMIT")
+    extensions = catalogs[0].extensions_with_tables
+    warnings = [f"The tables of these extensions were not copied: {', '.join(extensions)}."] if extensions else []
+    warnings += [f"Refresh these materialized views: {', '.join(views)}."] if views else []
+    return ExportResult(rows, warnings)
+
+
+async def _require_no_rows(target: Session, tables: Sequence[TargetTable]) -> None:
+    if occupied := [t.name for t in tables if t.name not in HISTORY_TABLES and await has_rows(target, t)]:
+        raise Refused(
+            f"Nothing was copied, because the target has rows in {format_names(occupied)}. If its migrations inserted "
+            "them, add --replace to delete them.",
+            reason=Reason.TARGET_NOT_EMPTY,
+        )
+
+
+def _columns(table: TargetTable) -> list[str]:
+    return sorted(column.name for column in table.columns if not column.generated)
+
+
+def _select(table: TargetTable) -> str:
+    return f"SELECT {', '.join(map(quote, _columns(table)))} FROM {table.own_rows}"  # noqa: S608 - quoted
+
+
+async def _copy(source: Session, target: Session, table: TargetTable, tracker: ProgressTracker) -> None:
+    queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
+
+    async def read() -> None:
+        await source.copy_from_query(_select(table), output=lambda chunk: queue.put(bytes(chunk)))
+        await queue.put(None)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        rows = 0
+        while (chunk := await queue.get()) is not None:
+            rows += chunk.count(b"\n")
+            tracker.note = f"{table.name}, {rows:,} rows"
+            yield chunk
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(read())
+            await target.copy_to_table(table.name, schema_name=table.schema, columns=_columns(table), source=chunks())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+
+
+async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: Catalog) -> None:
+    for name, state in rules.sequence_states(sources, catalog).items():
+        await target.execute("SELECT setval($1::text::regclass, $2, $3)", name, *state)
+    # Rows can have higher IDs, from a writer that has left.
+    for table in catalog.tables.values():
+        for column in table.columns:
+            if column.sequence is not None and column.type.name in ("int2", "int4", "int8"):
+                highest = await target.fetchval(f"SELECT max({quote(column.name)}) FROM {table.identifier}")  # noqa: S608
+                await target.execute(load.ADVANCE_SEQUENCE, column.sequence, highest)
+
+
+async def _verify(
+    sources: Sequence[tuple[Session, Catalog]], target: Session, tables: Sequence[TargetTable], tracker: ProgressTracker
+) -> dict[str, int]:
+    rows = {}
+    for table in tables:
+        tracker.note = table.name
+        stored = await _checksum(target, table)
+        for number, (source, catalog) in enumerate(sources):
+            if await _checksum(source, catalog.tables[table.identifier]) != stored:
+                advice = ", and make the writers equal with `matriarch writers repair`" if number else ""
+                raise Refused(
+                    f"The copy of {table.identifier} differs from source {number + 1}, so it was rolled back. Stop "
+                    f"the application{advice}. Then run the export again.",
+                    reason=Reason.SOURCE_CHANGED,
+                )
+        rows[f"{table.schema}.{table.name}"] = stored.rows
+    return rows
+
+
+async def _checksum(session: Session, table: TargetTable) -> Checksum:
+    checksum = Checksum()
+
+    async def receive(data: bytes) -> None:
+        checksum.update(bytes(data))
+
+    await session.copy_from_query(_select(table), output=receive)
+    return checksum
+
+
+def _explain(error: Exception) -> MatriarchError:
+    # The message of a DataError can quote a value.
+    text = type(error).__name__ if isinstance(error, asyncpg.DataError) else safe_error_text(error)
+    if isinstance(error, asyncpg.InsufficientPrivilegeError):
+        return Refused(
+            f"Nothing was copied: {text}. Connect as the tables' owner, or to the source as the superuser if it has "
+            "forced row security.",
+            reason=Reason.PERMISSION_DENIED,
+        )
+    if isinstance(error, asyncpg.IntegrityConstraintViolationError):
+        return Refused(
+            f"Nothing was copied: {text}. The source did not enforce that across its members. Correct the rows there.",
+            reason="RowRejected",
+        )
+    disconnected = asyncpg.PostgresConnectionError | asyncpg.OperatorInterventionError
+    if isinstance(error, asyncpg.PostgresError) and not isinstance(error, disconnected):
+        return Refused(f"Nothing was copied: {text}.", reason=REFUSED)
+    return Unavailable(
+        f"The export lost a connection: {text}. Either all rows were copied or none.", reason=Reason.SOURCE_UNAVAILABLE
+    )

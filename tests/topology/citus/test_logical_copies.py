@@ -1,0 +1,38 @@
+"""Logical backups and exports of a Citus coordinator have the rows of all shards."""
+
+from __future__ import annotations
+
+from matriarch.common.progress import ProgressTracker
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.engines.postgresql.server import Server
+from matriarch.jobs.topology_spec import Table
+from matriarch.topology.export.run import export
+from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinary_database
+
+SCHEMA = """
+CREATE TABLE kind (id int PRIMARY KEY, price money);
+CREATE TABLE item (id bigserial PRIMARY KEY, kind int REFERENCES kind, note text);
+INSERT INTO kind VALUES (1, 5);
+"""
+
+
+async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
+    await servers.start("citus", "co", "s1", "s2", tables=(Table(name="item", key="id"),), buckets=4)
+    await servers.settle()
+    await deploy_to_members(servers, SCHEMA)
+    owner, superuser = servers.url("co"), servers.url("co", "postgres", servers.superuser_password)
+    await execute(owner, "INSERT INTO item (kind, note) SELECT 1, 'sharded row' FROM generate_series(1, 5000)")
+    # The coordinator can keep the pages of a table from before its distribution, so that it counts as large.
+    monkeypatch.setattr(large_tables, "LEAST", 0)
+    for number, (url, form) in enumerate([(owner, "plain"), (superuser, "plain"), (superuser, "directory")]):
+        (folder := tmp_path / str(number)).mkdir()
+        opened = await back_up(servers, url, folder, monkeypatch, form=form, compression=False)
+        rows = {table.name: table.rows for table in opened.details.databases[0].tables}
+        assert (rows["item"], rows["kind"]) == (5000, 1)
+        files = [file for file in (folder / "store").rglob("*") if file.is_file()]
+        assert sum(file.read_bytes().count(b"\tsharded row\n") for file in files) == 5000
+
+    target = await ordinary_database(servers, SCHEMA)
+    await export([Server.from_url(owner)], Server.from_url(target), ProgressTracker(), replace=True)
+    assert await execute(target, "SELECT count(*) FROM item") == 5000
+    assert await execute(target, "INSERT INTO item DEFAULT VALUES RETURNING id") > 5000
