@@ -7,6 +7,7 @@ import pytest
 from matriarch.common.errors import Unavailable
 from matriarch.search.index import _sort_results
 from matriarch.search.pgoutput import Decoder, UnusableSlot
+from matriarch.search.rejections import Rejection
 from matriarch.search.rows import Document, document_id, have_ended
 from matriarch.search.target import authorization
 
@@ -82,9 +83,10 @@ def failed(status, kind, reason=""):
 
 def test_results_are_sorted_without_the_content_of_documents():
     documents, rejected = [Document(name, b"{}") for name in "abc"], {}
-    items = [{"delete": {"status": 404}}, failed(429, "busy"), failed(400, "parse", "field [size] has value 'secret'")]
+    invalid = failed(400, "parse", "failed to parse field [size] of type [long]. Preview: 'secret'")
+    items = [{"delete": {"status": 404}}, failed(429, "busy"), invalid]
     assert _sort_results(documents, items, rejected, {}, skip_newer=False) == [documents[1]]
-    assert rejected == {"c": "parse in field size"}
+    assert rejected == {"c": Rejection("parse in field size")}
 
 
 @pytest.mark.parametrize("item", [failed(400, "index_closed_exception"), failed(403, "block"), failed(409, "conflict")])
