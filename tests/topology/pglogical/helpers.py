@@ -44,6 +44,15 @@ async def start(servers: Servers, *scripts: str, standby: bool = False, **topolo
         await migrate(servers, *scripts)
 
 
+async def run(servers: Servers, name: str, *statements: str) -> None:
+    session = await servers.client(name)
+    try:
+        for statement in statements:
+            await session.execute(statement)
+    finally:
+        await session.close()
+
+
 async def converge(servers: Servers) -> None:
     async with open_writers(servers.members) as sessions:
         await drain(sessions, timeout=30)

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from dev.codepal.schema import MIGRATIONS, NEXT_RELEASE
+from matriarch.common.errors import Refused
 from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed
@@ -20,6 +21,8 @@ from tests.topology.servers import Killed, Servers
 
 SAMPLE = Path(__file__).parents[3] / "manifests" / "samples" / "multi-primary.yaml"
 RENAME = "ALTER TABLE events RENAME body TO note; UPDATE events SET note = coalesce(note, '') || '+'"
+STAMP = "ALTER TABLE events DROP note, ADD created timestamptz DEFAULT now()"
+RANDOM = "ALTER TABLE events ADD secret uuid DEFAULT gen_random_uuid()"
 
 
 def sample_tables() -> tuple[Table, ...]:
@@ -102,7 +105,14 @@ async def test_a_killed_migration_leaves_writes_open_and_is_finished_by_the_next
     assert await rows(servers, "SELECT token, note FROM events ORDER BY 1") == expected
     assert await servers.value("w2", "SELECT 'events'::regclass::oid") == table
 
-    # If no Job follows, the writer joins again.
-    await kill_at_commit(servers, 2, EVENTS, RENAME, "ALTER TABLE events DROP note")
+    await kill_at_commit(servers, 2, EVENTS, RENAME, STAMP)
+    await migrate(servers, EVENTS, RENAME, STAMP)
     await servers.settle()
-    assert [len(row) for row in await rows(servers, "SELECT * FROM events ORDER BY 1")] == [2, 2, 2]
+    assert len(await rows(servers, "SELECT DISTINCT created FROM events")) == 1
+
+    # Random values cannot be replayed, so the writer joins again.
+    await kill_at_commit(servers, 2, EVENTS, RENAME, STAMP, RANDOM)
+    with pytest.raises(Refused):
+        await migrate(servers, EVENTS, RENAME, STAMP, RANDOM)
+    await servers.settle()
+    assert len(await rows(servers, "SELECT DISTINCT secret FROM events ORDER BY 1")) == 3

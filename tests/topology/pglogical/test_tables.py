@@ -11,7 +11,7 @@ import pytest
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.topology.pglogical import links
-from tests.topology.pglogical.helpers import converge, migrate, rows, start
+from tests.topology.pglogical.helpers import converge, migrate, rows, run, start
 from tests.topology.servers import Servers
 
 SCHEMA = """
@@ -20,19 +20,9 @@ CREATE TABLE "o'users" (id text PRIMARY KEY, email text UNIQUE);
 CREATE TABLE tokens (owner text NOT NULL, token text NOT NULL UNIQUE, UNIQUE (owner, token));
 CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY RANGE (id);
 CREATE TABLE parts_1 PARTITION OF parts DEFAULT;
-CREATE SEQUENCE down INCREMENT -1;
 CREATE MATERIALIZED VIEW names AS SELECT name FROM files
 """
 USERS = Table(name="o'users", home_writer="w1")
-
-
-async def run(servers: Servers, name: str, *statements: str) -> None:
-    session = await servers.client(name)
-    try:
-        for statement in statements:
-            await session.execute(statement)
-    finally:
-        await session.close()
 
 
 async def test_clients_write_rows_and_nothing_that_would_stay_on_one_writer(servers: Servers) -> None:
@@ -71,11 +61,6 @@ async def test_clients_write_rows_and_nothing_that_would_stay_on_one_writer(serv
         await run(servers, "w1", add_user)
     await run(servers, "w2", add_user)
 
-    await run(servers, "w1", "SELECT setval('down', -50)")
-    await servers.settle()
-    drawn = [await servers.value(name, "SELECT nextval('down')") for name in ("w1", "w2", "w1", "w2")]
-    assert drawn == [-51, -2, -55, -6]
-
     await servers.sql("w2", "CREATE TABLE stray (id int PRIMARY KEY)")
     servers.topology = replace(servers.topology, tables=())
     await servers.reconcile()
@@ -85,24 +70,22 @@ async def test_clients_write_rows_and_nothing_that_would_stay_on_one_writer(serv
     assert [problem.reason for problem in (await servers.reconcile()).problems] == ["TableNotReplicated"]
 
 
-async def test_a_migration_whose_tables_could_diverge_changes_nothing(servers: Servers) -> None:
+async def test_a_migration_that_makes_a_table_in_use_unsafe_changes_nothing(servers: Servers) -> None:
     first = "CREATE TABLE items (id int PRIMARY KEY, name text); INSERT INTO items VALUES (1, 'a')"
     await start(servers, first)
     for script in (
-        "CREATE TABLE t (id int)",
-        "CREATE TABLE t (id int UNIQUE)",
-        "CREATE TABLE t (id int PRIMARY KEY DEFERRABLE)",
-        "CREATE UNLOGGED TABLE t (id int PRIMARY KEY)",
-        "CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED)",
-        "CREATE TABLE t (id int PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&))",
+        "ALTER TABLE items DROP CONSTRAINT items_pkey",
+        "ALTER TABLE items DROP CONSTRAINT items_pkey, ADD UNIQUE (name)",
+        "ALTER TABLE items DROP CONSTRAINT items_pkey, ADD PRIMARY KEY (id) DEFERRABLE",
+        "ALTER TABLE items SET UNLOGGED",
+        "ALTER TABLE items ADD twice int GENERATED ALWAYS AS (id * 2) STORED",
+        "ALTER TABLE items ADD during int4range, ADD EXCLUDE USING gist (during WITH &&)",
+        "CREATE TABLE t AS TABLE items; DROP TABLE items; ALTER TABLE t RENAME TO items",
         "ALTER TABLE items REPLICA IDENTITY FULL",
         "CREATE UNIQUE INDEX ON items (lower(name))",
-        "ALTER TABLE items ADD created timestamptz DEFAULT now()",
-        "ALTER TABLE items ADD token uuid DEFAULT gen_random_uuid()",
-        "ALTER TABLE items ADD n float; UPDATE items SET n = random()",
     ):
         with pytest.raises(DeployFailed) as failed:
-            await migrate(servers, first, script)
+            await migrate(servers, first, script, "CREATE TABLE t (id int PRIMARY KEY)")
         assert (script, failed.value.reason) == (script, "DatabaseRefused")
     assert await rows(servers, "SELECT *, to_regclass('t') FROM items") == [(1, "a", None)]
     scripts = (first, "ALTER TABLE items ADD n float", "UPDATE items SET n = random()")

@@ -12,11 +12,13 @@ from matriarch.topology.pglogical.facts import Writer
 
 @dataclass(slots=True)
 class Context:
-    """The journal's data has three keys.
+    """The journal's data has these keys.
 
     - `writers`: the writers that are linked to each other. It is missing until the first one has been adopted.
     - `erasable`: other members whose data is a copy, so that a join may erase it.
     - `join`: the `source` of the join in progress and, once the copy is complete, the `positions` of its links.
+    - `waiting`: since when the join or leave has made no progress, and the smallest lag of its links.
+    - `stall`: see `topology.stalls`.
     """
 
     members: Members
@@ -24,6 +26,7 @@ class Context:
     sessions: dict[str, Connection] = field(default_factory=dict)  # of the members that responded
     writers: dict[str, Writer] = field(default_factory=dict)  # as they were at the start
     problems: list[Problem] = field(default_factory=list)
+    warnings: tuple[Problem, ...] = ()
     progress: str = ""
 
     @property

@@ -1,4 +1,4 @@
-"""Decide which writer joins or leaves next. Pure.
+"""Decide which writer joins or leaves next, and which table settings apply. Pure.
 
 `active` names the writers whose links the engine maintains. `writers` has the members that could be read.
 """
@@ -11,6 +11,7 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.topology.engine import Operation, Problem
 from matriarch.topology.pglogical.facts import Writer
 from matriarch.topology.pglogical.links import link_name
+from matriarch.topology.pglogical.table_rules import TableSettings, describe_problems
 
 MAX_SKEW = 1.0  # seconds
 
@@ -60,10 +61,11 @@ def skew_problems(writers: Mapping[str, Writer]) -> list[Problem]:
 
 def table_problems(topology: Topology, active: Sequence[str], writers: Mapping[str, Writer]) -> list[Problem]:
     known = {name: writers[name] for name in active if name in writers}
-    refused = dict.fromkeys(problem for writer in known.values() for problem in writer.problems)
+    # A deploy passes through unsafe tables, and judges its own result.
+    refused = [problem for writer in known.values() if not writer.migrating for problem in writer.problems]
     staying = {member.name for member in topology.members if not member.leaving}
     return [
-        *(Problem("TableRefused", message, needs_user=True) for message in refused),
+        *([Problem("TableRefused", describe_problems(refused), needs_user=True)] if refused else []),
         *(
             Problem(
                 "TableRefused",
@@ -87,10 +89,31 @@ def table_problems(topology: Topology, active: Sequence[str], writers: Mapping[s
     ]
 
 
+def next_settings(desired: TableSettings, writers: Mapping[str, Writer]) -> TableSettings:
+    """Return the settings for these active writers. Homes stay where they are until their new writer has joined."""
+    first = writers[min(writers)]
+    is_join_blocked = any(writer.problems for writer in writers.values())  # The new settings may be the fix.
+    return (
+        desired
+        if desired.homes <= writers.keys() or is_join_blocked or not first.settings.homes <= writers.keys()
+        else first.settings
+    )
+
+
+def settings_in_effect(active: Sequence[str], writers: Mapping[str, Writer]) -> TableSettings | None:
+    """Return None during a move, and while a writer cannot be read."""
+    known = [writers[name] for name in active if name in writers and writers[name].name is not None]
+    if len(known) < len(active) or any(each.awaits_home or each.settings != known[0].settings for each in known):
+        return None
+    return known[0].settings
+
+
 def next_operation(topology: Topology, active: Sequence[str], writers: Mapping[str, Writer]) -> Operation | None:
     """Return the next change of membership that is safe now. The engine's problems explain why another must wait."""
     stale = stale_writers(active, writers)
     if not writers.keys() >= set(active) or len(stale) == len(active):
+        return None
+    if any(writer.migrating and writer.problems for writer in writers.values()):
         return None
     if table_problems(topology, active, writers):  # The rows of a table that is not replicated would be lost.
         return None

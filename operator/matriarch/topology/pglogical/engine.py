@@ -10,8 +10,9 @@ from dataclasses import replace
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Role
+from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Link, Members, MemberState, Operation, Outcome, Problem
-from matriarch.topology.pglogical import decide, join, leave, upkeep, writer
+from matriarch.topology.pglogical import advice, decide, homes, membership, upkeep, writer
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.facts import read_writer
 from matriarch.topology.pglogical.lag import measure_lag
@@ -51,12 +52,18 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
             return Outcome(members={}, problems=tuple(context.problems), progress=context.progress, requeue=0.5)
         before = context.active
         await _on_each(context, _activate, _set_up(context))
-        for task in (upkeep.maintain_slots, upkeep.restart_links, upkeep.drop_unused_links, upkeep.update_settings):
+        for task in (upkeep.maintain_slots, upkeep.restart_links, upkeep.drop_unused_links, upkeep.update_schema):
             await _on_each(context, task, _set_up(context))
+        async with _reporting(context):
+            await homes.reconcile_homes(context)
+        async with _reporting(context):
+            context.warnings = await advice.read_warnings(
+                [context.sessions[name] for name in _set_up(context)], context.topology
+            )
         lags = await measure_lag(context)
         was_idle = journal.operation is None
         async with _reporting(context):
-            await _change_members(context)
+            await membership.change_members(context)
     return _report(context, before, lags, changed=was_idle != (journal.operation is None))
 
 
@@ -105,27 +112,11 @@ async def _adopt(context: Context) -> None:
 
 
 async def _activate(context: Context, name: str) -> None:
-    """Let a writer that has just joined accept writes."""
-    if context.writers[name].state == "joining":
+    """Let a writer accept writes once it has joined, or its leave was given up."""
+    state = context.writers[name].state
+    if state == "joining" or (state == "leaving" and context.journal.operation != Operation("leave", name)):
         await context.sessions[name].execute("UPDATE matriarch.writer SET state = 'active'")
         context.writers[name] = replace(context.writers[name], state="active")
-
-
-async def _change_members(context: Context) -> None:
-    journal, operation = context.journal, context.journal.operation
-    if operation is None:
-        responding = {name: context.writers[name] for name in context.sessions}
-        if operation := decide.next_operation(context.topology, context.active, responding):
-            if operation.type == "join":
-                await join.check_joiner(context, operation.subject)
-                context.mark_erasable(operation.subject, erasable=True)
-            await journal.begin(operation)  # The first step follows once the Service has dropped a leaving writer.
-    elif operation.type == "leave":
-        await leave.advance(context, operation.subject)
-    elif operation.type == "join" and operation.subject not in context.active:
-        await join.advance(context, operation.subject)
-    elif operation.type == "join" and operation.subject in context.sessions:
-        await journal.end()
 
 
 def _report(context: Context, active: list[str], lags: Mapping[str, int], *, changed: bool) -> Outcome:
@@ -152,6 +143,7 @@ def _report(context: Context, active: list[str], lags: Mapping[str, int], *, cha
     problems = [
         *([_SPLIT] if is_split else []),
         *decide.table_problems(context.topology, active, writers),
+        *stalls.problems(context.journal),
         *context.problems,
         *(
             Problem("WriterStale", f"Writer {name} has missed changes. It gets no clients until it has caught up.")
@@ -169,8 +161,11 @@ def _report(context: Context, active: list[str], lags: Mapping[str, int], *, cha
         *decide.skew_problems(writers),
     ]
     is_working = changed or (operation is not None and operation.type in ("join", "leave"))
+    settings = decide.settings_in_effect(active, writers)
     return Outcome(
         members=states,
+        home_writer=settings.default_home if settings else None,
+        warnings=context.warnings,
         links=links,
         progress=context.progress,
         problems=tuple(problems),

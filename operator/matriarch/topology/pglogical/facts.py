@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from matriarch.common.errors import Unavailable
 from matriarch.common.sessions import Connection
+from matriarch.topology.pglogical.table_rules import TableSettings
 
 DEPLOY_LOCK = 72707369  # the advisory lock that a Migration's session holds on every writer
 
@@ -22,9 +22,15 @@ SELECT pg_is_in_recovery() AS standby, {IS_MIGRATING} AS migrating,
        EXISTS (SELECT FROM pg_extension WHERE extname = 'pglogical') AS has_extension
 """  # noqa: S608 - a constant
 _ROW = """
-SELECT w.name, w.state, w.tables, w.required_version, v.version,
-       obj_description('matriarch'::regnamespace, 'pg_namespace') AS installed
-  FROM matriarch.writer w, matriarch.schema_version v
+SELECT w.name, w.state, w.required_version, v.version FROM matriarch.writer w, matriarch.schema_version v
+"""
+_SETTINGS = """
+SELECT tables, (TABLE matriarch.default_home), EXISTS (TABLE matriarch.arriving_homes) FROM matriarch.writer
+"""
+_TABLES = """
+SELECT id::text, replicated, problem,
+       EXISTS (SELECT FROM pg_trigger WHERE tgrelid = id AND tgname = 'matriarch_truncated') AS prepared
+  FROM matriarch.tables()
 """
 _SLOTS = """
 SELECT slot_name, invalidation_reason IS NOT NULL AS lost,
@@ -67,15 +73,16 @@ class Writer:
     loaded: bool = True  # pglogical is preloaded
     name: str | None = None  # None if it has not been set up; a restored copy has the name of its original
     state: str | None = None
-    installed: str | None = None  # the digest of schema.sql
-    tables: list[dict[str, Any]] = field(default_factory=list)
+    settings: TableSettings = field(default_factory=TableSettings)
+    awaits_home: bool = False  # a move has closed a table's old home, and has not opened it here yet
     version: int = 0
     required_version: int = 0
     migrating: bool = False
     slots: dict[str, Slot] = field(default_factory=dict)
     subscriptions: dict[str, Subscription] = field(default_factory=dict)
-    problems: tuple[str, ...] = ()  # of tables that fail the checks
-    unreplicated: tuple[str, ...] = ()
+    problems: tuple[tuple[str, str], ...] = ()  # the tables that fail the checks, and why
+    unreplicated: tuple[str, ...] = ()  # although they pass
+    lacks_triggers: bool = False  # after an upgrade
     conflicts: int = 0
     clock_offset: float = 0.0  # seconds ahead of this process's monotonic clock
     clock_error: float = 0.0
@@ -104,17 +111,27 @@ async def read_writer(session: Connection, *, active: bool) -> Writer:
         rows = await session.fetch(_SUBSCRIPTIONS)
         writer = replace(writer, subscriptions={name: Subscription(*rest) for name, *rest in rows})
     if active and server["has_schema"] and (row := await session.fetchrow(_ROW)):
-        writer = replace(writer, **{**dict(row), "tables": json.loads(row["tables"])})
+        settings, awaits_home = await read_settings(session)
+        writer = replace(writer, **dict(row), settings=settings, awaits_home=awaits_home)
     if writer.name is not None and server["has_extension"]:
-        tables = await session.fetch("SELECT id::text, replicated, problem FROM matriarch.tables()")
+        tables = await session.fetch(_TABLES)
         writer = replace(
             writer,
-            problems=tuple(problem for _, _, problem in tables if problem),
-            unreplicated=tuple(name for name, replicated, _ in tables if not replicated),
+            problems=tuple((table["id"], table["problem"]) for table in tables if table["problem"]),
+            unreplicated=tuple(table["id"] for table in tables if not (table["replicated"] or table["problem"])),
+            lacks_triggers=any(table["replicated"] and not table["prepared"] for table in tables),
         )
     samples = [await _sample(session) for _ in range(3)]
     error, offset, _ = min(samples)
     return replace(writer, conflicts=min(sample[2] for sample in samples), clock_offset=offset, clock_error=error)
+
+
+async def read_settings(session: Connection) -> tuple[TableSettings, bool]:
+    """Return the stored settings, and `Writer.awaits_home`."""
+    is_upgraded = await session.fetchval("SELECT to_regclass('matriarch.homes')")
+    query = _SETTINGS if is_upgraded else "SELECT tables, NULL, false FROM matriarch.writer"
+    ((tables, default_home, awaits_home),) = await session.fetch(query)
+    return TableSettings(tuple(json.loads(tables)), default_home), awaits_home
 
 
 async def _sample(session: Connection) -> tuple[float, float, int]:

@@ -10,18 +10,27 @@ fails starts again from an empty database, because the new writer has no data of
 
 from __future__ import annotations
 
+import asyncio
 import time
+from contextlib import suppress
 from typing import Any
 
+import asyncpg
+
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.sessions import Connection
 from matriarch.topology.pglogical import links, writer
+from matriarch.topology.pglogical.compare.tables import read_foreign_keys
 from matriarch.topology.pglogical.context import Context
-from matriarch.topology.pglogical.decide import is_link_up, stale_writers
+from matriarch.topology.pglogical.decide import is_link_up, settings_in_effect, stale_writers
 from matriarch.topology.pglogical.pause import await_link, drain, stop_writes
-from matriarch.topology.pglogical.roles import copy_roles
+from matriarch.topology.pglogical.roles import copy_roles, copy_settings
 
 _CATCH_UP = 2.0  # seconds; writes are paused only for links that drain this fast
 _RETRY = 15.0  # seconds between the starts of two copies
+_MOST_COPIES = 3
+_LONG_QUERIES = 10.0  # seconds in one step for queries that read whole tables
+_PHASES = {"s": "the schema", "d": "the rows", "c": "the indexes and constraints"}  # by pglogical's sync status
 
 
 async def check_joiner(context: Context, name: str) -> None:
@@ -41,7 +50,8 @@ async def advance(context: Context, name: str) -> None:
     if not is_wanted or stale_writers(context.active, context.writers):
         await _abandon(context)
     elif not context.sessions.keys() >= {name, *context.active}:
-        context.progress = f"Writer {name} is joining, and waits for all writers to respond."
+        context.progress = f"Writer {name} is joining."
+        raise Unavailable("It waits for all writers to respond.", reason="WriterUnavailable")
     elif "positions" in state:
         await _link(context, name, state)
     else:
@@ -65,25 +75,53 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
         return
     if subscription and subscription.sync_status == "r" and context.writers[source].has_slot(link):
         context.progress = f"Writer {name} is catching up with {source}."
+        await writer.install(session)  # The source may have been upgraded during the copy.
         if is_link_up(link, context.writers[source], context.writers[name]):
             await _record_positions(context, name, state)
-        elif subscription.worker_age is None or subscription.worker_age > 3:
+            return
+        if subscription.worker_age is None or subscription.worker_age > 3:
             await links.end_sender(context.sessions[source], link)
             await links.restart(session, link, dsn)
-        return
+        raise Unavailable(f"Link {link} is down; see the PostgreSQL log of {name}.", reason="LinkDown")
     if abs(time.time() - state.get("started", 0)) < _RETRY:
         if subscription and subscription.sync_status != "i":
             message = f"Writer {name} failed to copy {source}, and will start again. Its PostgreSQL log has the cause."
             raise Unavailable(message, reason="CopyFailed")
         return
+    if state.get("copies", 0) >= _MOST_COPIES:
+        phase = _PHASES.get(subscription.sync_status if subscription else "", "the database")
+        cause = await _find_orphans(context.sessions[source]) or f"The PostgreSQL log of {name} has the error."
+        raise Refused(f"Copying {phase} of {source} failed {_MOST_COPIES} times. {cause}", reason="CopyFailed")
     await writer.disconnect_clients(session)  # including the sessions of an earlier copy
     await links.drop_slot(context.sessions[source], link)
     await writer.create_node(session, name, context.topology, context.writers[name])
     await writer.erase(session)
     await copy_roles(context.sessions[source], session)
     await links.start_copy(session, link, dsn)
-    state["started"] = time.time()
+    state.update(started=time.time(), copies=state.get("copies", 0) + 1)
     await context.journal.save()
+
+
+async def _find_orphans(source: Connection) -> str | None:
+    """Look for the usual cause of a failed copy. pglogical writes the error only to the server's log."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LONG_QUERIES):
+            for key in await read_foreign_keys(source):
+                if await source.fetchrow(key.orphans):
+                    return (
+                        f"Table {key.table} has rows that violate its foreign key {key.name}. Delete or correct them."
+                    )
+    return None
+
+
+async def _fill_views(source: Connection, target: Connection) -> None:
+    """Refresh the materialized views, which the copy leaves empty. A warning reports those that take too long."""
+    query = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' AND relispopulated ORDER BY c.oid"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_LONG_QUERIES):
+            for (view,) in await source.fetch(query):
+                with suppress(asyncpg.PostgresError):
+                    await target.execute(f"REFRESH MATERIALIZED VIEW {view}")
 
 
 async def _record_positions(context: Context, name: str, state: dict[str, Any]) -> None:
@@ -116,10 +154,14 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
     if not all(context.writers[other].has_slot(links.link_name(other, name)) for other in context.active):
         await _abandon(context)  # A writer failed over before its standby had the new slot.
         return
+    if (settings := settings_in_effect(context.active, context.writers)) is None:
+        raise Unavailable("It waits for a home writer to move.", reason="HomeMoveWaiting")
     await links.ensure_password(session, context.members)
     await links.unsubscribe(session, links.copy_name(state["source"], name))
+    await copy_settings(context.sessions[state["source"]], session)
+    await _fill_views(context.sessions[state["source"]], session)
     async with session.transaction():
-        await writer.prepare(session, name, topology, "joining")
+        await writer.prepare(session, name, settings, "joining")
         for other in context.active:
             await writer.advance_sequences(session, await writer.read_sequences(context.sessions[other]))
     for other in context.active:

@@ -28,7 +28,7 @@ Only one session of a writer can use it at a time."""
 SCHEMAS = ("matriarch", "pglogical")
 """The schemas whose tables are not the application's. The view `matriarch.relations` lists those that are."""
 
-WRITE_LOCK = 72707401  # also in schema.sql
+WRITE_LOCK = 72707401  # also in sql/writer.sql
 SQL_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
 
 # The server must release the lock of a client whose node has vanished, and keep that of one that is busy elsewhere.

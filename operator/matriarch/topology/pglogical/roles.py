@@ -1,4 +1,4 @@
-"""Give a joining writer the roles that it lacks. The copy of the schema needs them, and so do its clients."""
+"""Give a joining writer the roles and their settings, which are not part of the copied database."""
 
 from __future__ import annotations
 
@@ -28,6 +28,25 @@ _NO_LOGGING = """
 SET LOCAL log_statement = none; SET LOCAL log_min_duration_statement = -1; SET LOCAL log_min_error_statement = panic;
 SET LOCAL pg_stat_statements.track_utility = off
 """
+_SETTINGS = """
+SELECT rolname, setdatabase <> 0, setconfig FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole
+ WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+   AND (setrole = 0 OR rolname !~ '^matriarch_')
+"""
+# ALTER ... SET would need each parameter's own quoting rules.
+_SAVE_SETTINGS = """
+WITH key AS (SELECT CASE WHEN $2 THEN d.oid ELSE 0 END AS database, coalesce(r.oid, 0) AS role
+               FROM pg_database d LEFT JOIN pg_roles r ON rolname = $1
+              WHERE datname = current_database() AND rolname IS NOT DISTINCT FROM $1),
+     updated AS (UPDATE pg_db_role_setting SET setconfig = $3 FROM key
+                  WHERE (setdatabase, setrole) = (database, role) RETURNING 1)
+INSERT INTO pg_db_role_setting SELECT database, role, $3 FROM key WHERE NOT EXISTS (TABLE updated)
+"""
+
+
+async def copy_settings(source: Connection, target: Connection) -> None:
+    """Copy ALTER DATABASE ... SET and ALTER ROLE ... SET, such as the application's search path."""
+    await target.executemany(_SAVE_SETTINGS, [tuple(row) for row in await source.fetch(_SETTINGS)])
 
 
 async def copy_roles(source: Connection, target: Connection) -> None:

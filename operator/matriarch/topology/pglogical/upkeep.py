@@ -1,8 +1,8 @@
-"""Keep an active writer in order: its settings, its sequences and its links."""
+"""Keep an active writer in order: its schema and its links."""
 
 from __future__ import annotations
 
-from matriarch.topology.pglogical import links, writer
+from matriarch.topology.pglogical import homes, links, writer
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import is_link_up
 from matriarch.topology.pglogical.facts import IS_MIGRATING
@@ -56,7 +56,7 @@ async def drop_unused_links(context: Context, name: str) -> None:
             await links.drop_slot(session, link)
 
 
-async def update_settings(context: Context, name: str) -> None:
+async def update_schema(context: Context, name: str) -> None:
     session, facts = context.sessions[name], context.writers[name]
     if facts.migrating:
         return
@@ -64,12 +64,9 @@ async def update_settings(context: Context, name: str) -> None:
     if facts.is_behind and len(versions) == 1 and not any(other.migrating for other in context.writers.values()):
         # The Migration was killed before any writer committed its step.
         await session.execute(f"UPDATE matriarch.writer SET required_version = 0 WHERE NOT {IS_MIGRATING}")  # noqa: S608
-    if facts.installed != writer.SCHEMA_DIGEST:
-        await writer.install(session)
+    await writer.install(session)
     # A table's existing rows reach the other writers only through a join.
-    add_new = context.active == [name] and context.journal.operation is None
-    can_add = add_new and len(facts.unreplicated) > len(facts.problems)
-    if can_add or facts.tables != writer.table_settings(context.topology) or facts.installed != writer.SCHEMA_DIGEST:
-        await writer.apply_settings(session, context.topology, add_new=add_new)
-    # An application's setval() can move a sequence to the values of another writer.
-    await session.execute("SELECT matriarch.align_sequence(id) FROM matriarch.relations WHERE kind = 'S'")
+    if facts.unreplicated and context.active == [name] and context.journal.operation is None:
+        await session.execute("SELECT matriarch.prepare_tables()")
+    elif facts.lacks_triggers:
+        await homes.update_triggers(session, facts.settings)

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Iterable
 from importlib.resources import files
-from typing import Any
 
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
@@ -14,8 +12,11 @@ from matriarch.postgres.sql import literal, quote
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.facts import Writer
 from matriarch.topology.pglogical.pause import ORIGIN
+from matriarch.topology.pglogical.table_rules import RELATIONS, RULES, TableSettings
 
-SCHEMA = files("matriarch.topology.pglogical").joinpath("schema.sql").read_text()
+_FOLDER = files("matriarch.topology.pglogical") / "sql"
+_SCRIPTS = "".join((_FOLDER / f"{name}.sql").read_text() for name in ("writer", "tables", "sequences", "migration"))
+SCHEMA = _SCRIPTS.replace("{RELATIONS}", RELATIONS).replace("{RULES}", RULES)
 SCHEMA_DIGEST = hashlib.sha256(SCHEMA.encode()).hexdigest()[:16]
 
 # Every DROP looks into the schema, also that of a temporary table. Most of its functions check no privileges.
@@ -27,9 +28,12 @@ SELECT pg_replication_origin_create('{ORIGIN}') WHERE pg_replication_origin_oid(
 SELECT pglogical.drop_node(node_name) FROM pglogical.node;
 """  # noqa: S608 - a constant
 _SAVE_ROW = """
-INSERT INTO matriarch.writer (name, state, tables) VALUES ($1, $2, $3)
-ON CONFLICT (one) DO UPDATE SET name = $1, state = $2, tables = $3, required_version = 0, migration_pid = NULL
+INSERT INTO matriarch.writer (name, state) VALUES ($1, $2)
+ON CONFLICT (one) DO UPDATE SET name = $1, state = $2, required_version = 0, migration_pid = NULL
 """
+_REPLICATE_OWN = (
+    "SELECT matriarch.replicate('matriarch.schema_version'), matriarch.replicate('matriarch.sequence_moves')"
+)
 _HAS_DATA = """
 SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE relkind = 'r' AND nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'matriarch')
@@ -54,13 +58,6 @@ SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity
 """
 
 
-def table_settings(topology: Topology) -> list[dict[str, Any]]:
-    return [
-        {"schema": table.schema, "name": table.name, "home_writer": table.home_writer, "random_keys": table.random_keys}
-        for table in topology.tables
-    ]
-
-
 async def create_node(session: Connection, name: str, topology: Topology, facts: Writer) -> None:
     """Make the database a pglogical node without links, whatever it was before."""
     for link in facts.subscriptions:
@@ -75,31 +72,35 @@ async def create_node(session: Connection, name: str, topology: Topology, facts:
 
 
 async def install(session: Connection) -> None:
-    await session.execute(f"{SCHEMA}; COMMENT ON SCHEMA matriarch IS {literal(SCHEMA_DIGEST)}")
+    """Create the schema `matriarch`, or upgrade it. This locks none of the application's tables."""
+    if await session.fetchval("SELECT obj_description(to_regnamespace('matriarch'), 'pg_namespace')") == SCHEMA_DIGEST:
+        return
+    await _run_scripts(session)
 
 
-async def prepare(session: Connection, name: str, topology: Topology, state: str) -> None:
-    """Name the writer, and replicate its tables from now on. Call this in a transaction."""
-    await session.execute(_SAVE_ROW, name, state, json.dumps(table_settings(topology)))
+async def _run_scripts(session: Connection) -> None:
+    align = "SELECT matriarch.align_sequence(id) FROM matriarch.relations WHERE kind = 'S'"
     await session.execute(
-        "SELECT matriarch.replicate('matriarch.schema_version'); SELECT matriarch.prepare_tables(true)"
+        f"{SCHEMA}; {_REPLICATE_OWN}; {align}; COMMENT ON SCHEMA matriarch IS {literal(SCHEMA_DIGEST)}"
     )
+
+
+async def prepare(session: Connection, name: str, settings: TableSettings, state: str) -> None:
+    """Name the writer, and replicate its tables from now on. Call this in a transaction."""
+    await _run_scripts(session)  # A copy of the schema lacks what they change in pg_catalog.
+    await session.execute(_SAVE_ROW, name, state)
+    await session.execute("DELETE FROM matriarch.homes WHERE NOT held")  # A restored copy has those of its original.
+    await session.execute("SELECT matriarch.save_settings($1, $2)", *settings.arguments)
+    await session.execute("SELECT matriarch.prepare_tables()")
 
 
 async def adopt(session: Connection, name: str, topology: Topology, facts: Writer) -> None:
     """Make an empty or restored database the first writer."""
     await create_node(session, name, topology, facts)
     async with session.transaction():
-        await install(session)
+        await prepare(session, name, TableSettings.of(topology), "active")
         await session.execute("INSERT INTO matriarch.schema_version DEFAULT VALUES ON CONFLICT DO NOTHING")
-        await prepare(session, name, topology, "active")
         await advance_sequences(session, await read_sequences(session))
-
-
-async def apply_settings(session: Connection, topology: Topology, *, add_new: bool) -> None:
-    async with session.transaction():
-        await session.execute("UPDATE matriarch.writer SET tables = $1", json.dumps(table_settings(topology)))
-        await session.execute("SELECT matriarch.prepare_tables($1)", add_new)
 
 
 async def read_sequences(session: Connection) -> list[tuple[str, int | None]]:

@@ -40,7 +40,7 @@ def writers(active: list[str], **changes: dict[str, object]) -> dict[str, Writer
         ({"w3": {"loaded": False}}, None),
         ({"w3": {"clock_offset": -1.5}}, None),
         ({"w1": {"slots": {"pgl_w1_to_w2": Slot()}}}, None),
-        ({"w1": {"problems": ("no key",)}}, None),
+        ({"w1": {"problems": (("events", "no key"),)}}, None),
         ({"w1": {"slots": {"pgl_w1_to_w2": Slot(lost=True)}}}, Operation("leave", "w2")),
         ({"w1": {"slots": {}}, "w2": {"unreplicated": ("mine",)}}, None),
         ({"w1": {"slots": {}}, "w2": {"slots": {}}}, None),

@@ -1,0 +1,51 @@
+"""Find what probably needs the user's attention, although the writers work."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from matriarch.common.sessions import Connection
+from matriarch.jobs.topology_spec import Topology
+from matriarch.topology.engine import Problem
+from matriarch.topology.missing_tables import read_missing_tables
+
+_CASCADES = """
+SELECT format('%s to %s', child.id, parent.id) FROM pg_constraint
+  JOIN matriarch.homes child ON child.id = conrelid JOIN matriarch.homes parent ON parent.id = confrelid
+ WHERE child.home <> parent.home AND confdeltype NOT IN ('a', 'r')
+"""
+_BLOCKS = """
+SELECT id::text FROM matriarch.relations JOIN pg_sequence ON seqrelid = id
+ WHERE seqincrement > 4
+   AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = id AND deptype = 'i')
+"""
+_EMPTY_VIEWS = "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND NOT relispopulated"
+_MESSAGES = {
+    "HomesDiffer": "Deletes cannot cascade over the foreign keys from {}. Give both tables the same home writer.",
+    "SequenceBlocks": "These sequences skip values: {}. If clients hand out the skipped values, as Hibernate's "
+    "allocationSize does, writers choose the same IDs. Use INCREMENT 1, or write through one writer.",
+    "ViewNotPopulated": "Some writers have not populated {}. Run REFRESH MATERIALIZED VIEW on each writer.",
+}
+
+
+async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> tuple[Problem, ...]:
+    if not sessions or not await sessions[0].fetchval("SELECT to_regclass('matriarch.homes')"):
+        return ()
+    empty = [await _names(session, _EMPTY_VIEWS) for session in sessions]
+    found = {
+        "HomesDiffer": await _names(sessions[0], _CASCADES),
+        "SequenceBlocks": await _names(sessions[0], _BLOCKS),
+        "ViewNotPopulated": set.union(*empty) - set.intersection(*empty),
+    }
+    return (
+        *await read_missing_tables(sessions[0], topology.tables),
+        *(
+            Problem(reason, _MESSAGES[reason].format(", ".join(sorted(names)[:10])))
+            for reason, names in found.items()
+            if names
+        ),
+    )
+
+
+async def _names(session: Connection, query: str) -> set[str]:
+    return {name for (name,) in await session.fetch(query, timeout=3)}

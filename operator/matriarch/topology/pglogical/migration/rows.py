@@ -1,0 +1,97 @@
+"""Compare a table between the open transactions of a step, and copy the first writer's rows where it differs.
+
+Rows are grouped by their hash, so a table needs no key, and a few differing rows do not cause a copy of all.
+"""
+# ruff: noqa: S608 - PostgreSQL has quoted the names
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import TypeAlias
+
+from matriarch.engines.postgresql.row_security import all_rows_visible
+from matriarch.engines.postgresql.server import Session
+from matriarch.migrations.drivers.base import StepError
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.postgres.sql import quote
+
+log = logging.getLogger(__name__)
+
+Buckets: TypeAlias = dict[int, str]  # the digest of each group of rows
+
+TEXT_FORMAT = """
+SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO, YMD'; SET LOCAL IntervalStyle = postgres;
+SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex; SET LOCAL xmloption = content
+"""
+"""Makes the text of values exact, whatever the migration has set."""
+
+_HASH = "hashtextextended(ROW(t.*)::text, 0)"
+_MASK = 4095
+_TABLE = """
+SELECT id::oid, schema, name, ARRAY(SELECT attname::text FROM pg_attribute
+                                     WHERE attrelid = id AND attnum > 0 AND NOT attisdropped AND attgenerated = '')
+  FROM matriarch.relations WHERE id = $1::text::regclass
+"""
+# What would fire even in copy mode.
+_ALWAYS_FIRING = """
+SELECT format('%s %I', kind, name), CASE mode WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END
+  FROM (SELECT 'TRIGGER', tgname, tgenabled FROM pg_trigger WHERE tgrelid = $1
+        UNION ALL SELECT 'RULE', rulename, ev_enabled FROM pg_rewrite WHERE ev_class = $1) found (kind, name, mode)
+ WHERE mode IN ('A', 'R')
+"""
+
+
+async def read_buckets(session: Session, table: str) -> Buckets:
+    hashes = f"SELECT {_HASH} AS hash FROM ONLY {table} t OFFSET 0"
+    async with all_rows_visible(session, [await session.fetchval(_TABLE, table)]):
+        found = await session.fetch(f"SELECT hash & {_MASK}, (count(*), sum(hash))::text FROM ({hashes}) h GROUP BY 1")
+    return {row[0]: row[1] for row in found}
+
+
+def digest(buckets: Buckets) -> str:
+    return hashlib.sha256(repr(sorted(buckets.items())).encode()).hexdigest()
+
+
+def differing_tables(found: Mapping[str, Sequence[Buckets]]) -> list[str]:
+    return [table for table, (first, *others) in found.items() if any(other != first for other in others)]
+
+
+async def copy_buckets(source: Session, target: Session, table: str, expected: Buckets, actual: Buckets) -> None:
+    """Replace the target's differing rows without firing triggers or cascades, and check the result."""
+    differing = sorted({bucket for bucket, _ in expected.items() ^ actual.items()})
+    if not differing:
+        return
+    log.info("copying the first writer's rows of %s", table)
+    selection = f"FROM ONLY {table} t WHERE {_HASH} & {_MASK} = ANY ('{{{','.join(map(str, differing))}}}')"
+    ((oid, schema, name, columns),) = await target.fetch(_TABLE, table)
+    firing = await target.fetch(_ALWAYS_FIRING, oid)
+    disable = "".join(f"ALTER TABLE ONLY {table} DISABLE {what};" for what, _ in firing)
+    enable = "".join(f"ALTER TABLE ONLY {table} ENABLE {mode} {what};" for what, mode in firing)
+    async with all_rows_visible(source, [await source.fetchval(_TABLE, table)]), all_rows_visible(target, [oid]):
+        await target.execute(f"{disable} SELECT matriarch.copy_mode(true); DELETE {selection}")
+        await _stream(source, f"SELECT {', '.join(map(quote, columns))} {selection}", target, schema, name, columns)
+        await target.execute(f"SELECT matriarch.copy_mode(false); {enable}")
+    if await read_buckets(target, table) != expected:
+        raise StepError(MigrationReason.DATABASE_REFUSED, f"The rows of {table} still differ after they were copied")
+
+
+async def _stream(source: Session, query: str, target: Session, schema: str, table: str, columns: list[str]) -> None:
+    chunks: asyncio.Queue[bytes] = asyncio.Queue(maxsize=8)
+
+    async def send() -> None:
+        await source.copy_from_query(query, output=chunks.put)
+        await chunks.put(b"")
+
+    async def receive() -> AsyncIterator[bytes]:
+        while chunk := await chunks.get():
+            yield chunk
+
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(send())
+            await target.copy_to_table(table, schema_name=schema, columns=columns, source=receive())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
