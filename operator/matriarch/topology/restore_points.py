@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import cast
 
 import asyncpg
@@ -13,6 +14,9 @@ from matriarch.common.errors import Unavailable
 from matriarch.jobs.locate_spec import MemberPosition
 from matriarch.jobs.topology_spec import Member
 from matriarch.topology.engine import Members, ShardingEngine, load_engine
+
+STATISTICS_DELAY = timedelta(seconds=11)
+"""An idle session can hold back its statistics for ten seconds."""
 
 _POSITION = """
 SELECT system_identifier::text AS system, pg_current_wal_flush_lsn()::text AS lsn, last_archived_wal,

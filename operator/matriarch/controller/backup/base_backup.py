@@ -100,8 +100,16 @@ async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacem
     cluster = await env.kube.get("DatabaseCluster", context.namespace, parent) or {}
     status = cluster.get("status") or {}
     is_shard = any((m["cluster"], m["role"], m["ready"]) == (context.name, "shard", True) for m in members(cluster))
-    is_backed_up = "lastSuccessAt" in status.get("backup", {}) or "latest" in status.get("restorePoints", {})
-    return _Replacement("physical") if is_shard and is_backed_up else None
+    systems = {p["system"] for p in status.get("restorePoints", {}).get("latest", {}).get("positions", ())}
+    is_covered = context.cluster is not None and context.cluster.status.system_identifier in systems
+    if not is_shard or is_covered or not (systems or "lastSuccessAt" in status.get("backup", {})):
+        return None
+    # Wait for the shard's copy of a schedule. Without one, the backup and the WAL after it would never expire.
+    schedules = await env.kube.list("BackupSchedule", context.namespace)
+    is_scheduled = any(
+        s["spec"]["cluster"] == parent and s.get("status", {}).get("phase") == "Active" for s in schedules
+    )
+    return _Replacement("physical") if context.schedules or not is_scheduled else None
 
 
 def _replacement(context: BackupContext) -> _Replacement | None:

@@ -92,9 +92,11 @@ async def _advance_points(cluster: Object, holders: dict[str, Object], state: Ob
     if waiting := await _without_base_backup(cluster, holders, known, env):
         state["message"] = f"Member {waiting} needs a physical backup beside its WAL archive."
         return
-    digest = _digest(await restore_points.read_activity(members), spec_to_restore(cluster, holders))
+    activity, layout = await restore_points.read_activity(members), await restore_points.read_layout(members)
+    digest = _digest(activity, layout, spec_to_restore(cluster, holders))
     if digest == known.digest:
-        state |= {"checkedAt": rfc3339(now), "coveredUntil": rfc3339(now), "message": None}
+        covered = now - restore_points.STATISTICS_DELAY
+        state |= {"checkedAt": rfc3339(now), "coveredUntil": rfc3339(covered), "message": None}
     elif await journal.acquire(env, cluster["metadata"]["namespace"], cluster["metadata"]["name"], OPERATION):
         state["checkedAt"] = rfc3339(now)  # an attempt delays writes, so a failed one is not repeated at once
         point = await points.create(cluster, members, _new_name(env), OPERATION, env)
@@ -105,8 +107,9 @@ async def _advance_points(cluster: Object, holders: dict[str, Object], state: Ob
 
 async def _has_new_layout(members: Members, known: RestorePointsStatus) -> bool:
     """After a move or a migration, no shard can be restored alone until there is a new point."""
-    if known.latest is None or known.checked_at != known.covered_until:
-        return False
+    checked, covered = parse_time(known.checked_at), parse_time(known.covered_until)
+    if not (known.latest and checked and covered) or checked - covered > restore_points.STATISTICS_DELAY:
+        return False  # the last attempt failed
     return await restore_points.read_layout(members) != known.latest.layout
 
 

@@ -194,12 +194,18 @@ def _locate_unrecorded(job: Job, coordinator: MemberFolder, task: LocateTask) ->
             "target.overrides.replication to that of the lost cluster, with its engine and number of shards.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    shards = [[_parts(folder) for folder in _folders(job, f"s{n + 1}")] for n in range(task.shards)]
+    *shards, surplus = [[_parts(folder) for folder in _folders(job, f"s{n + 1}")] for n in range(task.shards + 1)]
     for point, (finished, source) in sorted(_parts(coordinator).items(), key=lambda item: item[1], reverse=True):
         # A repeated attempt added a number to the name.
         is_wanted = task.name is None or re.fullmatch(rf"{re.escape(point)}(-\d\d?)?", task.name)
         parts = [[each[point] for each in shard if point in each] for shard in shards]
         if is_wanted and all(parts):
+            if task.name is None and any(point in each for each in surplus):
+                raise Refused(
+                    f"Backup {point} has more than {task.shards} shards: correct target.overrides.replication. If that "
+                    f"shard was removed during the Backup, set recoveryTarget.name to {point}.",
+                    reason=Reason.BAD_SPEC,
+                )
             # An earlier cluster of this name can have had a Backup of the same name.
             nearest = [min((abs(at - finished), each) for at, each in part)[1] for part in parts]
             return Located(name=task.name or point, time=timestamp(finished), sources=(source, *nearest))
