@@ -305,6 +305,12 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
     if (defect := backup_defect(backup)) is not None and not can_attempt_restore(backup):
         message = f"Backup {name} cannot be relied on. {defect.message} Create a new Restore from another Backup."
         return Verdict(Readiness.STALLED, defect.reason, message)
+    return archive_elsewhere(restore, backup, cluster)
+
+
+def archive_elsewhere(restore: Restore, backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
+    """Refuse `to: latest` from a Backup whose store does not get the cluster's WAL."""
+    name, wanted = backup["metadata"]["name"], restore.spec.recovery_target
     place, archive = location_of(Backup.model_validate(backup)), _archive(cluster)
     to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
     if to_latest and place is not None and archive is not None and _differ(archive, place):

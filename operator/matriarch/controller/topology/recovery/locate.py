@@ -15,7 +15,7 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import clean_up, create_job, read_job
 from matriarch.controller.jobs.template import image, job_template
-from matriarch.controller.restore.source import SOURCE_MEMBER
+from matriarch.controller.restore.source import SOURCE_MEMBER, archive_elsewhere
 from matriarch.controller.topology.backups import child_name, owner_reference
 from matriarch.decide.backup.plan import START_WITHIN
 from matriarch.decide.jobs import check_dependency, why_failed
@@ -42,7 +42,8 @@ class ParentStore:
     def source(self, located: str) -> Object:
         """Return the `source` of a member's Restore, for an entry of `Located.sources`."""
         (member, system, backup), place = located.split(), self.place
-        found = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure", "local"})
+        found = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure"})
+        found = found or {"local": {"claimName": store.claim_name(place)}}
         folder = store.folder(self.namespace, member_cluster(self.parent, member), system)
         found |= {"cluster": folder, "method": "physical", "backupId": backup}
         if place.key is not None:
@@ -52,7 +53,7 @@ class ParentStore:
 
 async def parent_store(restore: Restore, backup: Object | None, env: Env) -> ParentStore:
     """Return the store of `source.store.parent`, or that of the parent's Backup. Raises Refused."""
-    here, given = restore.metadata.namespace, restore.spec.source.store
+    here, given, part = restore.metadata.namespace, restore.spec.source.store, None
     if given is not None and given.parent:
         if given.backup_id or given.method not in (None, "physical"):
             message = "With source.store.parent, the recoveryTarget selects the backups: remove backupId and method."
@@ -77,7 +78,10 @@ async def parent_store(restore: Restore, backup: Object | None, env: Env) -> Par
         raise Refused(f"The source names no store of a cluster with members. {message}", reason="MissingBackup")
     for member in (COORDINATOR, "w1") if namespace in ("", here) else ():
         if live := await env.kube.get("DatabaseCluster", here, member_cluster(parent, member)):
-            place = store.with_archive_keys(place, DatabaseCluster.model_validate(live))
+            cluster = DatabaseCluster.model_validate(live)
+            if part is not None and (moved := archive_elsewhere(restore, part, cluster)):
+                raise Refused(moved.message, reason=moved.reason)
+            place = store.with_archive_keys(place, cluster)
             return ParentStore(place, here, parent, live["metadata"]["name"])
     return ParentStore(place, namespace or here, parent, None)
 

@@ -34,7 +34,7 @@ class Sources:
 async def choose_sources(found: Object, restore: Restore, backup: Object | None, env: Env) -> Sources | Verdict:
     """`backup` is the parent's complete Backup, or None for a store. Raises Refused."""
     target = found["spec"].get("recoveryTarget") or {}
-    if backup is not None and ("restorePoint" not in backup["status"] or target in ({}, {"to": "immediate"})):
+    if backup is not None and _is_enough(backup["status"], target):
         return _of_backup(found, backup["status"])
     if target.keys() & {"lsn", "xid"} or target.get("to") == "immediate":
         message = "Each member has its own WAL: set recoveryTarget to `to: latest`, a time or a restore point's name."
@@ -48,6 +48,11 @@ async def choose_sources(found: Object, restore: Restore, backup: Object | None,
     if "name" not in target and await _awaits_point(source, until, env):
         return Verdict(Readiness.WORKING, "RestorePointPending", f"Waiting for the next point of {source.parent}.")
     return await _of_store(found, source, backup, until, env)
+
+
+def _is_enough(backup: Object, target: Object) -> bool:
+    """Only the store knows the later restore points, and which writer has archived last."""
+    return target in ({}, {"to": "immediate"}) if "restorePoint" in backup else target != {"to": "latest"}
 
 
 def _of_backup(found: Object, backup: Object) -> Sources:

@@ -167,7 +167,7 @@ def _locate_point(job: Job, coordinator: MemberFolder, names: list[RecordName]) 
 def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, task: LocateTask) -> Located:
     """Choose the writer whose archive ends last. Without a record, other writers are not known to have had the data."""
     target = Target("time", task.time) if task.time else LATEST
-    others = [m for m in record.members if m.name != first.member] if record and not task.folder else []
+    others = [m for m in record.members if m.name != first.member] if record else []
     active_from = datetime.fromisoformat(record.created) + _JOIN_ARCHIVED if record else None
     found, errors = [], []
     for folder in (first, *(MemberFolder(job, m.name, m.system) for m in others)):

@@ -1,0 +1,75 @@
+"""A local store with the members of a cluster `orders`, and the Job that searches it. Only the records are real."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from matriarch.common.jsonclass import encode
+from matriarch.engines.postgresql.recovery import locate
+from matriarch.engines.postgresql.wal_archive.keyring import Keyring
+from matriarch.engines.postgresql.wal_archive.point_records import name_of
+from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.jobs.locate_spec import LocateTask, MemberPosition, PointRecord
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec
+from matriarch.repository import ownership
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.repository.stores.local import LocalDirectory
+from tests.unit.support.predecessors import PHYSICAL
+from tests.unit.support.stored_backups import KEY, SYSTEM, add
+
+SHARDS = ("co", "s1", "s2")
+
+
+def minutes_ago(minutes: float) -> str:
+    return (datetime.now(UTC) - timedelta(minutes=minutes)).isoformat()
+
+
+def position(member: str, segment: int) -> MemberPosition:
+    return MemberPosition(
+        name=member, system=SYSTEM, timeline=1, start=f"0/{segment:X}000200", end=f"0/{segment:X}000300"
+    )
+
+
+@dataclass
+class MemberFolders:
+    root: Path
+    namespace: str = "prod"
+
+    @property
+    def parent(self) -> ClusterIdentity:
+        return ClusterIdentity(namespace=self.namespace, name="orders", uid="")
+
+    def folder(self, member: str, system: str = SYSTEM) -> LocalDirectory:
+        store = LocalDirectory(LocalStore(path=str(self.root), prefix=f"{self.namespace}/orders-{member}-{system}"))
+        ownership.claim(store, self.parent, system, "")
+        return store
+
+    def back_up(self, member: str, segment: int = 2, system: str = SYSTEM, resource: str | None = None) -> str:
+        physical = replace(PHYSICAL, start_lsn=f"0/{segment:X}000028", stop_lsn=f"0/{segment:X}000100")
+        return add(
+            self.folder(member, system), 1 / segment, kind="physical", physical=physical, resource=resource
+        ).body.id
+
+    def archive(self, member: str, *segments: int) -> None:
+        for segment in segments:
+            self.folder(member).put(f"wal/00000001/00000001{segment:016X}.zst.enc", b"wal")
+
+    def record(self, name: str, minutes: float, segment: int, members=SHARDS, spec=None, keys=(KEY,)) -> None:
+        positions = tuple(position(member, segment) for member in members)
+        record = PointRecord(name=name, created=minutes_ago(minutes), members=positions, spec=json.dumps(spec or {}))
+        repository = WalRepository(
+            self.folder(members[0]), Keyring(keys, time.time), system=int(SYSTEM), cluster=self.parent
+        )
+        repository.put(name_of(record), json.dumps(encode(record)).encode())
+
+    def run(self, task: LocateTask, keys=(KEY,)) -> Result:
+        store = StoreSpec(local=LocalStore(path=str(self.root)))
+        job = Job(JobSpec(task="locate", cluster=self.parent, store=store, locate=task))
+        job.keys = keys
+        return Result.from_json(locate.run(job, task).to_json())
