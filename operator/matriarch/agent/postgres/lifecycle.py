@@ -389,6 +389,7 @@ class Lifecycle:
             socket_dir=str(self._handle.paths.socket_dir),
             tls_folder=str(self._handle.paths.tls),
             floors=floors,
+            standby=not self._handle.is_primary,
         )
         changed = [
             self._write_gate(),

@@ -67,7 +67,7 @@ class Server:
         self.logical = LogicalSlots(self.handle, self.datadir)
         self.lifecycle = Lifecycle(self.handle, self.datadir, self.logical)
         self.following = Following(self.handle, self.lifecycle)
-        self.promotion = Promoter(self.handle, self.following)
+        self.promotion = Promoter(self.handle, self.following, self.lifecycle)
         self.queries = StatusQueries(self.handle, self.following)
         self.quorum = Quorum(self.handle, self.queries)
         self.slots = PhysicalSlots(self.handle, self.queries)

@@ -18,6 +18,10 @@ from matriarch.postgres.standby_names import UNSATISFIABLE
 MAIN_FILE = "matriarch.conf"
 STREAM_FILE = "matriarch.stream.conf"
 
+ISOLATION = "default_transaction_isolation"
+SERIALIZABLE_WRITES = "matriarch.serializable"
+"""Set on the coordinator of a sharded cluster. Its primary then defaults to SERIALIZABLE, which standbys reject."""
+
 KB, MB, GB = 1 << 10, 1 << 20, 1 << 30
 
 # A standby needs at least the primary's value of each; see `controldata.STANDBY_CRITICAL`.
@@ -166,6 +170,7 @@ def render_main(
     socket_dir: str,
     tls_folder: str,
     floors: Mapping[str, int] | None = None,
+    standby: bool = False,
 ) -> str:
     """Render matriarch.conf. `floors` are the minimum limits that the data directory or control file requires."""
     values = {**_DEFAULTS, **computed_sizes(settings)}
@@ -199,6 +204,8 @@ def render_main(
         values["recovery_min_apply_delay"] = f"{settings.delay}s"
         # These limits count from when the WAL arrived, so with a delay they would expire before it is replayed.
         values["max_standby_streaming_delay"] = values["max_standby_archive_delay"] = "-1"
+    if standby and values.get(SERIALIZABLE_WRITES) == "on":
+        values.pop(ISOLATION, None)
     if not settings.feedback:
         values["hot_standby_feedback"] = "off"
     if settings.read_only:

@@ -16,8 +16,10 @@ from pathlib import Path
 from matriarch.agent.postgres import files, processes, wal_files
 from matriarch.agent.postgres.facts import Promotion
 from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.replication.following import Following
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.postgres.config.settings import SERIALIZABLE_WRITES
 from matriarch.postgres.lsn import format_lsn
 
 log = logging.getLogger(__name__)
@@ -36,9 +38,10 @@ SELECT pg_is_in_recovery() AS in_recovery,
 class Promoter:
     """Promote a standby."""
 
-    def __init__(self, handle: ServerHandle, following: Following) -> None:
+    def __init__(self, handle: ServerHandle, following: Following, lifecycle: Lifecycle) -> None:
         self._handle = handle
         self._following = following
+        self._lifecycle = lifecycle
 
     async def promote(self, claim: int, *, timeout: float = 10.0) -> Promotion:
         """Promote the standby onto timeline `claim`, and wait until it accepts writes.
@@ -75,6 +78,8 @@ class Promoter:
         if not line:
             msg = f"PostgreSQL is on timeline {claim} but has no history file for it; it must not accept writes"
             raise Corrupt(msg)
+        if (settings := self._handle.settings) is not None and settings.parameters.get(SERIALIZABLE_WRITES) == "on":
+            await self._lifecycle.configure(settings, timeout=timeout)
         log.info(
             "promoted: timeline %s forked from timeline %s at %s", claim, line[-1].parent, format_lsn(line[-1].lsn)
         )
