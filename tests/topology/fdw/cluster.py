@@ -14,6 +14,8 @@ import asyncpg
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployResult, deploy
 from matriarch.migrations.source import MigrationFile, MigrationSource
+from matriarch.topology.engine import Outcome
+from matriarch.topology.fdw.isolation import coordinator_parameters
 from matriarch.topology.fdw.migration import open_database
 from tests.topology.servers import Servers
 
@@ -29,26 +31,47 @@ INSERT INTO accounts SELECT generate_series(0, 59);
 """
 
 
+async def start_empty(servers: Servers, tables: tuple[Table, ...], *, buckets: int = 3) -> None:
+    """Start a coordinator with a new cluster's parameters, and two shards."""
+    await servers.start("fdw", tables=tables, buckets=buckets)
+    await servers.add("co", parameters=coordinator_parameters({}, {}, "Joining", requested=None))
+    for shard in ("s1", "s2"):
+        await servers.add(shard)
+    await servers.settle()
+
+
 async def start(servers: Servers, *, buckets: int = 6) -> None:
     """Start a coordinator and two shards with SCHEMA."""
-    await servers.start("fdw", "co", "s1", "s2", tables=TABLES, buckets=buckets)
-    await servers.settle()
+    await start_empty(servers, TABLES, buckets=buckets)
     await migrate(servers, SCHEMA)
 
 
-async def migrate(servers: Servers, sql: str) -> DeployResult:
-    """Deploy one more migration."""
+async def migrate(servers: Servers, *scripts: str) -> DeployResult:
+    """Deploy further migrations."""
     async with open_database(servers.members, servers.url("co")) as database:
         rows = await database.read_history("_matriarch_migrations") or ()
-        file = MigrationFile(f"{sum(row.finished_at is not None for row in rows) + 1}_change", sql)
-        source = MigrationSource("sql", (file,))
-        return await deploy(database, source, allow_missing=True, allow_destructive=[file.name])
+        first = sum(row.finished_at is not None for row in rows) + 1
+        files = tuple(MigrationFile(f"{number}_change", sql) for number, sql in enumerate(scripts, first))
+        names = [file.name for file in files]
+        return await deploy(database, MigrationSource("sql", files), allow_missing=True, allow_destructive=names)
 
 
 async def accounts_on(servers: Servers, shard: str) -> list[int]:
     query = """SELECT id FROM accounts JOIN pg_foreign_table ON ftrelid = accounts.tableoid
                JOIN pg_foreign_server s ON s.oid = ftserver WHERE srvname = $1 ORDER BY 1"""
     return [row[0] for row in await servers.sql("co", query, shard, as_owner=True)]
+
+
+def buckets(outcome: Outcome) -> dict[str, int | None]:
+    return {name: member.buckets for name, member in outcome.members.items() if name != "co"}
+
+
+async def check_nothing_is_left(servers: Servers, outcome: Outcome) -> None:
+    query = """SELECT (SELECT count(*) FROM pg_namespace WHERE nspname ~ '^matriarch_b'),
+        (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'),
+        (SELECT count(*) FROM pg_subscription), (SELECT count(*) FROM pg_publication)"""
+    for shard, count in buckets(outcome).items():
+        assert tuple((await servers.sql(shard, query))[0]) == (count, 0, 0, 0)
 
 
 @dataclass
@@ -75,6 +98,8 @@ async def writing(servers: Servers, *, clients: int = 3, pause: float = 0.02) ->
                     f"UPDATE accounts SET total = total + 1 WHERE id = {number % 60}"
                 )
                 load.acknowledged.append(number)
+            except asyncpg.SerializationError:
+                pass  # SERIALIZABLE also reports conflicts between neighboring rows.
             except asyncpg.PostgresError as error:
                 load.errors.append(error)
             load.longest_wait = max(load.longest_wait, time.monotonic() - started)

@@ -10,6 +10,7 @@ import asyncpg
 import pytest
 
 from dev.codepal import schema as codepal
+from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed, deploy
 from matriarch.migrations.source import read_migrations
@@ -47,15 +48,15 @@ async def test_codepal(servers: Servers) -> None:
     await servers.settle()
     source = read_migrations(codepal.MIGRATIONS)
     async with open_database(servers.members, servers.url("co")) as database:
-        with pytest.raises(DeployFailed) as failed:
+        with pytest.raises(Refused) as failed:
             await deploy(database, source)
-    assert (failed.value.reason, failed.value.failure.needs_resolve) == ("UnsupportedMigration", False)
+    assert failed.value.reason == "UnsupportedMigration"
     assert await definitions(servers, "s1", "matriarch_b0") == []
 
     tables = tuple(replace(table, unenforced=True) for table in servers.topology.tables)
     servers.topology = replace(servers.topology, tables=tables)
     async with open_database(servers.members, servers.url("co")) as database:
-        assert len((await deploy(database, source)).applied) == 1
+        assert (await deploy(database, source)).applied == ()
     client = await servers.client("co")
     for number in range(20):
         await client.execute(f"""
@@ -109,15 +110,14 @@ UNSUPPORTED = (
     "ALTER TABLE entries ADD note text DEFAULT 'a', ALTER note SET DEFAULT 'b'",
     "ALTER TABLE entries ADD note text, ALTER number TYPE int USING 1",
     "ALTER TABLE accounts ADD note text; DO $$BEGIN ALTER TABLE entries ADD note text; END$$",
-    "CREATE TABLE later AS SELECT 1 AS id",
-    "CREATE TABLE later (other int)",
+    "CREATE FUNCTION twice(bigint) RETURNS bigint IMMUTABLE RETURN $1 * 2; CREATE INDEX ON entries (twice(number))",
     "DROP SCHEMA shop CASCADE",
 )
 
 
 async def test_ordinary_changes_reach_every_bucket_and_others_are_refused(servers: Servers) -> None:
     await start(servers, buckets=3)
-    more = (Table(schema="shop", name="orders", key="account"), Table(name="later", key="id"))
+    more = (Table(schema="shop", name="orders", key="account"),)
     servers.topology = replace(servers.topology, tables=TABLES + more)
     for sql in CHANGES:
         await migrate(servers, sql)
@@ -147,7 +147,10 @@ async def test_ordinary_changes_reach_every_bucket_and_others_are_refused(server
     await check_buckets_match_templates(servers)
 
     servers.topology = replace(servers.topology, tables=(TABLES[0], Table(name="archive", key="id")))
-    assert [problem.reason for problem in (await servers.reconcile()).problems] == ["ShardKeyChanged"] * 2
+    assert [problem.reason for problem in (await servers.reconcile()).problems] == [
+        "ShardKeyChanged",
+        "TableNotDistributed",
+    ]
 
 
 async def test_an_interrupted_migration_resumes(servers: Servers) -> None:

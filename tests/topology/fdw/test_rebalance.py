@@ -12,21 +12,19 @@ import pytest
 
 from matriarch.jobs.topology_spec import Member
 from matriarch.topology.engine import Operation, Outcome
+from matriarch.topology.fdw import rebalance
 from matriarch.topology.fdw.installation import bucket_schema
-from tests.topology.fdw.cluster import accounts_on, check_entries, migrate, start, writing
+from tests.postgres.pgbox import eventually
+from tests.topology.fdw.cluster import (
+    accounts_on,
+    buckets,
+    check_entries,
+    check_nothing_is_left,
+    migrate,
+    start,
+    writing,
+)
 from tests.topology.servers import Killed, Servers
-
-
-def buckets(outcome: Outcome) -> dict[str, int | None]:
-    return {name: member.buckets for name, member in outcome.members.items() if name != "co"}
-
-
-async def check_nothing_is_left(servers: Servers, outcome: Outcome) -> None:
-    query = """SELECT (SELECT count(*) FROM pg_namespace WHERE nspname ~ '^matriarch_b'),
-        (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'),
-        (SELECT count(*) FROM pg_subscription), (SELECT count(*) FROM pg_publication)"""
-    for shard, count in buckets(outcome).items():
-        assert tuple((await servers.sql(shard, query))[0]) == (count, 0, 0, 0)
 
 
 async def test_two_shards_to_three_and_back(servers: Servers) -> None:
@@ -176,3 +174,37 @@ async def test_a_move_survives_failovers_and_can_be_called_off(servers: Servers)
     assert buckets(outcome) == {"s1": 1, "s2": 1, "s3": 1}
     await check_nothing_is_left(servers, outcome)
     await check_entries(servers, load.acknowledged)
+
+
+@pytest.mark.parametrize(
+    ("change", "cause", "fix"),
+    [
+        ("ADD body json DEFAULT '{}'", "json", "ALTER body TYPE jsonb"),
+        ("ADD CONSTRAINT small CHECK (number < 10) NOT VALID", "small", "DROP CONSTRAINT small"),
+    ],
+)
+async def test_a_move_that_cannot_finish_gives_way_until_a_migration_fixes_it(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, change: str, cause: str, fix: str
+) -> None:
+    monkeypatch.setattr(rebalance, "PATIENCE_SECONDS", 1.0)
+    monkeypatch.setattr(rebalance, "MOST_FAILURES", 2)
+    await start(servers, buckets=2)
+    await migrate(servers, f"INSERT INTO entries SELECT id, 987654 FROM accounts; ALTER TABLE entries {change}")
+    account = (await accounts_on(servers, "s2"))[0]
+    servers.change("s2", leaving=True)
+    await servers.reconcile_until(lambda _: bool(servers.journal.data.get("move", {}).get("started")))
+    if cause == "json":
+        await eventually(lambda: servers.value("s1", "SELECT count(*) FROM matriarch_b1.entries"), "the first copy")
+    await servers.sql("co", "UPDATE entries SET number = 1 WHERE account = $1", account, as_owner=True)
+
+    await servers.reconcile_until(lambda _: servers.journal.operation is None)
+    outcome = await servers.reconcile()
+    (problem,) = outcome.problems
+    assert (problem.reason, problem.needs_user, servers.journal.operation) == ("MoveFailed", True, None)
+    assert [word in problem.message for word in ("entries", cause, "987654")] == [True, True, False]
+    assert outcome.members["s2"].state == "Leaving"
+    await check_nothing_is_left(servers, outcome)
+
+    await migrate(servers, f"ALTER TABLE entries {fix}")
+    assert buckets(await servers.settle()) == {"s1": 2, "s2": 0}
+    assert await servers.value("co", "SELECT sum(number) FROM entries", as_owner=True) == 59 * 987654 + 1

@@ -9,9 +9,10 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
+from matriarch.common.errors import Unavailable
 from matriarch.topology.fdw.engine import create_restore_point
 from tests.postgres.pgbox import Member, eventually
-from tests.topology.fdw.cluster import check_entries, start, writing
+from tests.topology.fdw.cluster import check_entries, check_nothing_is_left, start, writing
 from tests.topology.servers import HOST, Servers
 
 
@@ -40,6 +41,7 @@ async def recover(copy: Servers, name: str, original: Member, base: Member) -> M
 
 
 async def test_a_restored_copy_has_the_rows_of_its_restore_point_and_its_own_shards(servers: Servers) -> None:
+    """The point lies in the middle of a move, so two shards have the same buckets."""
     await start(servers)
     bases = {}
     for name, primary in servers.primaries.items():
@@ -49,6 +51,12 @@ async def test_a_restored_copy_has_the_rows_of_its_restore_point_and_its_own_sha
     # One client writes 0, 1, 2, ... to alternating shards, so a consistent copy has no gap.
     async with writing(servers, clients=1, pause=0) as load:
         await eventually(lambda: len(load.acknowledged) > 30, "writes before the restore point")
+        servers.change("s2", leaving=True)
+        await servers.reconcile_until(lambda _: bool(servers.journal.data.get("move", {}).get("started")))
+        await eventually(lambda: servers.value("s1", "SELECT count(*) FROM matriarch_b1.accounts"), "a partial copy")
+        without_s2 = replace(servers.topology, members=servers.topology.members[:2])
+        with pytest.raises(Unavailable):
+            await create_restore_point(replace(servers.members, topology=without_s2), "incomplete")
         earliest = len(load.acknowledged)
         await create_restore_point(servers.members, "point")
         latest = len(load.acknowledged) + 1
@@ -67,7 +75,8 @@ async def test_a_restored_copy_has_the_rows_of_its_restore_point_and_its_own_sha
         with pytest.raises(asyncpg.ClientCannotConnectError):
             await copy.sql("co", "DELETE FROM accounts WHERE id = 1", as_owner=True)
 
-        await copy.settle()
+        copy.change("s2", leaving=False)
+        await check_nothing_is_left(copy, await copy.settle())
         numbers = [row[0] for row in await copy.sql("co", "SELECT number FROM entries ORDER BY 1", as_owner=True)]
         assert numbers == list(range(len(numbers)))
         assert earliest <= len(numbers) <= latest

@@ -33,6 +33,7 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources import topology
 from matriarch.topology.engine import Outcome, Problem, load_engine
+from matriarch.topology.fdw.isolation import coordinator_parameters
 
 log = logging.getLogger(__name__)
 
@@ -102,13 +103,12 @@ async def _write_members(
     lost = await find_lost_members(view, journal, env)
     b, engine = view.blueprint, journal.state.get("engine")
     states = next_states(journal.members, view.wanted, frozenset(view.members), engine_chosen=engine is not None)
-    own = dict(b.cluster.spec.parameters or {})
     manifests = {
         name: topology.member(
             b,
             view.resource["spec"],
             name,
-            member_parameters(own, load_engine(engine).parameters(role_of(name))) if engine else own,
+            _parameters(view, journal, name, state),
             serves=serves_clients(name, state),
             removed=state == "Removed",
         )
@@ -123,6 +123,14 @@ async def _write_members(
         if states[name] == "Removed":
             await objects.delete_member(view, name, env)
     return lost
+
+
+def _parameters(view: TopologyView, journal: StoredJournal, name: str, state: str) -> dict[str, str]:
+    own, engine = dict(view.blueprint.cluster.spec.parameters or {}), journal.state.get("engine")
+    needed = dict(load_engine(engine).parameters(role_of(name))) if engine else {}
+    if (engine, name) == ("fdw", COORDINATOR):
+        needed |= coordinator_parameters(own, journal.data, state, requested=view.sharded.serializable)
+    return member_parameters(own, needed)
 
 
 async def _run_engine(view: TopologyView, journal: StoredJournal, env: Env) -> Outcome:

@@ -40,6 +40,11 @@ async def is_installed(session: Connection) -> bool:
     return bool(await session.fetchval("SELECT to_regnamespace('matriarch_fdw') IS NOT NULL"))
 
 
+async def is_current(coordinator: Connection) -> bool:
+    """Return whether the coordinator has this release's tables and functions."""
+    return bool(await coordinator.fetchval("SELECT to_regclass('matriarch_fdw.defaults') IS NOT NULL"))
+
+
 async def read_catalog(session: Connection) -> Catalog:
     buckets = await session.fetch("SELECT bucket, shard FROM matriarch_fdw.buckets ORDER BY 1")
     tables = await session.fetch("SELECT schema, name, key FROM matriarch_fdw.tables ORDER BY 2")

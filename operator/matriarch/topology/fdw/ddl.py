@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Mapping
 
+from matriarch.jobs.topology_spec import Table
 from matriarch.postgres.sql import literal, quote
 from matriarch.topology.fdw.installation import TEMPLATES, bucket_schema
 from matriarch.topology.fdw.templates import Column, Constraint, Template
@@ -127,19 +128,6 @@ def router_statements(before: Templates, after: Templates, placement: Mapping[in
             for bucket, shard in placement.items()
             for each in create_partition(table.schema, name, bucket, len(placement), shard)
         ]
-        if name not in before:
-            statements += [
-                (
-                    f"CREATE TABLE {table.router} (LIKE {quote(TEMPLATES, name)} INCLUDING DEFAULTS "
-                    f"INCLUDING GENERATED INCLUDING IDENTITY) PARTITION BY HASH ({quote(table.key)})"
-                ),
-                (
-                    f"CREATE TRIGGER matriarch_guard_truncate BEFORE TRUNCATE ON {table.router} "
-                    "EXECUTE FUNCTION matriarch_fdw.guard('*')"
-                ),
-                *partitions,
-            ]
-            continue
         drop_column = f"ALTER TABLE {table.router} DROP COLUMN "
         changes = _alter_columns(before[name], table, {}, is_router=True)
         changes = [change + suffix if change.startswith(drop_column) else change for change in changes]
@@ -149,6 +137,21 @@ def router_statements(before: Templates, after: Templates, placement: Mapping[in
             changes = [*(drop_partition(name, bucket) for bucket in placement), *changes, *partitions]
         statements += changes
     return statements
+
+
+def create_router(table: Table) -> list[str]:
+    assert table.key is not None
+    router = quote(table.schema, table.name)
+    return [
+        (
+            f"CREATE TABLE {router} (LIKE {quote(TEMPLATES, table.name)} INCLUDING DEFAULTS "
+            f"INCLUDING GENERATED INCLUDING IDENTITY) PARTITION BY HASH ({quote(table.key)})"
+        ),
+        (
+            f"CREATE TRIGGER matriarch_guard_truncate BEFORE TRUNCATE ON {router} "
+            "EXECUTE FUNCTION matriarch_fdw.guard('*')"
+        ),
+    ]
 
 
 def create_partition(schema: str, table: str, bucket: int, buckets: int, shard: str) -> list[str]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 import asyncpg
 
@@ -13,31 +12,28 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Role, Topology
-from matriarch.postgres.sql import quote
-from matriarch.topology.engine import Journal, Members, MemberState, Operation, Outcome, Problem
+from matriarch.postgres.config.settings import SERIALIZABLE_WRITES
+from matriarch.topology import stalls
+from matriarch.topology.engine import Journal, Members, MemberState, Outcome, Problem
+from matriarch.topology.fdw import isolation, rebalance, shards
 from matriarch.topology.fdw import move as moves
-from matriarch.topology.fdw import shards
 from matriarch.topology.fdw.coordinator import (
-    FLUSH,
     Catalog,
-    begin_with_locks,
+    is_current,
     is_installed,
     read_catalog,
     try_step_lock,
 )
-from matriarch.topology.fdw.installation import bucket_schema, coordinator_script
-from matriarch.topology.fdw.move import CopyLostError, Move
-from matriarch.topology.fdw.placement import first_placement, next_move
+from matriarch.topology.fdw.installation import coordinator_script, upgrade_script
+from matriarch.topology.fdw.rebalance import REBALANCE
+from matriarch.topology.fdw.restore_point import create_restore_point
+from matriarch.topology.fdw.templates import read_unsharded
+from matriarch.topology.missing_tables import read_missing_tables
 
-REBALANCE = Operation("rebalance")
+__all__ = ["create_restore_point", "parameters", "reconcile"]
+
 STEP_SECONDS = 25.0
 SHARD_SECONDS = 8.0
-RESTORE_POINT_ATTEMPTS = 10
-
-_GUARDED_TABLES = """
-SELECT DISTINCT tgrelid::regclass::text FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid
-WHERE tgfoid = 'matriarch_fdw.guard'::regproc AND relkind <> 'f'
-"""
 
 
 def parameters(role: Role) -> Mapping[str, str]:
@@ -58,7 +54,7 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
                 return Outcome(members={}, progress="Waiting for the previous step to end", requeue=1.0)
             return await _step(members, journal, coordinator)
     except (Unavailable, Refused, asyncpg.PostgresError, TimeoutError) as error:
-        return Outcome(members={}, problems=(_problem(error),), requeue=2.0)
+        return Outcome(members={}, problems=(*stalls.problems(journal), _problem(error)), requeue=2.0)
 
 
 def _problem(error: Exception) -> Problem:
@@ -77,23 +73,40 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
         if not may_change or not topology.members[0].ready:
             return Outcome(members={}, requeue=2.0)
         await coordinator.execute(coordinator_script(topology.owner, topology.buckets))
+    elif not await is_current(coordinator):
+        await coordinator.execute(upgrade_script(topology.owner))
+    by_default = await coordinator.fetchval("SELECT serializable FROM matriarch_fdw.defaults")
+    if journal.data.get(isolation.BY_DEFAULT) != by_default:
+        journal.data[isolation.BY_DEFAULT] = by_default
+        await journal.save()
     catalog = await read_catalog(coordinator)
-    problems = await _check_shards(members, coordinator, catalog, may_change=may_change)
+    problems, with_copies = await _check_shards(members, coordinator, catalog, may_change=may_change)
     outcome = Outcome(members={})
     if may_change:
         try:
-            outcome = await _advance(members, journal, coordinator, catalog, is_healthy=not problems)
+            if with_copies and not problems and "move" not in journal.data:  # restored from the middle of a move
+                await moves.drop_copies(members, coordinator, catalog, with_copies, list(catalog.placement))
+            outcome = await rebalance.advance(members, journal, coordinator, catalog, is_healthy=not problems)
         except (Unavailable, Refused, asyncpg.PostgresError) as error:
             if coordinator.is_closed():
                 raise
-            problems.append(_problem(error))
+            problem = _problem(error)
+            problems.append(replace(problem, needs_user=problem.needs_user or rebalance.is_failing(journal)))
         catalog = await read_catalog(coordinator)
     states = _member_states(topology, catalog, journal)
     if catalog.placement and not problems:  # Otherwise the state stays, so a failed shard does not close the cluster.
         states[topology.members[0].name] = MemberState(state="Active")
-    problems += await _check_tables(coordinator, catalog, topology)
+    problems += stalls.problems(journal)
+    warnings: list[Problem] = []
+    if not topology.converting:
+        is_deploying = journal.operation is not None and journal.operation.type == "migrate"
+        problems += _changed_keys(catalog, topology)
+        problems += [] if is_deploying else await _unsharded_tables(coordinator, topology)
+        warnings += await read_missing_tables(coordinator, topology.tables)
+    if not await coordinator.fetchval("SELECT current_setting($1, true)", SERIALIZABLE_WRITES):
+        warnings.append(isolation.WEAK_ISOLATION)
     problems = sorted(dict.fromkeys(problems), key=lambda problem: not problem.needs_user)
-    return replace(outcome, members=states, problems=tuple(problems))
+    return replace(outcome, members=states, problems=tuple(problems), warnings=tuple(warnings))
 
 
 def _member_states(topology: Topology, catalog: Catalog, journal: Journal) -> dict[str, MemberState]:
@@ -110,8 +123,12 @@ def _member_states(topology: Topology, catalog: Catalog, journal: Journal) -> di
 
 async def _check_shards(
     members: Members, coordinator: Connection, catalog: Catalog, *, may_change: bool
-) -> list[Problem]:
-    """Check the shards that have joined, and update their addresses and passwords, which a restore changes."""
+) -> tuple[list[Problem], list[str]]:
+    """Check the shards that have joined, and update their addresses and passwords, which a restore changes.
+
+    Also return the shards that have parts of a move.
+    """
+    with_copies = []
     topology, login = members.topology, await shards.read_login(members, coordinator)
     joined = [shard for shard in topology.members if shard.name in catalog.servers]
 
@@ -130,6 +147,11 @@ async def _check_shards(
                 f"Shard {shard.name} has run {state.version} migration steps, and the coordinator {catalog.version}. "
                 "Run the interrupted Migration again, or restore all members from one backup."
             )
+        held = set(catalog.buckets_of(shard.name))
+        if lacking := sorted(held - set(state.buckets)):
+            return _mismatch(f"Shard {shard.name} lacks the buckets {lacking}. Restore all members from one backup.")
+        if catalog.placement and (state.replicates or set(state.buckets) - held):
+            with_copies.append(shard.name)
         return None
 
     if may_change:
@@ -144,125 +166,31 @@ async def _check_shards(
             await shards.update_mapping(coordinator, shard.name, login)
         elif problem is not None and (not shard.leaving or catalog.buckets_of(shard.name)):
             problems.append(problem)
-    return problems
+    return problems, with_copies
 
 
 def _mismatch(message: str) -> Problem:
     return Problem("ShardMismatch", message, needs_user=True)
 
 
-async def _check_tables(coordinator: Connection, catalog: Catalog, topology: Topology) -> list[Problem]:
-    """Report the tables whose entry in the spec has changed since they were created."""
+def _changed_keys(catalog: Catalog, topology: Topology) -> list[Problem]:
     declared = {(table.schema, table.name): table.key for table in topology.tables}
-    actual = {(table.schema, table.name): table.key for table in catalog.tables}
-    for schema, name in await coordinator.fetch(
-        "SELECT schemaname, tablename FROM pg_tables WHERE tablename = ANY($1)", [name for _, name in declared]
-    ):
-        actual.setdefault((schema, name), None)
     return [
         Problem(
             "ShardKeyChanged",
-            f"Table {schema}.{name} was created {f'with the shard key {key}' if key else 'as a reference table'}, "
-            "which cannot change. Undo the change of spec.sharded.tables, and copy the rows to a new table instead.",
+            f"Table {table.schema}.{table.name} is sharded by {table.key}, which cannot change. Undo the change of "
+            "spec.sharded.tables, and copy the rows to a new table instead.",
             needs_user=True,
         )
-        for (schema, name), key in actual.items()
-        if declared.get((schema, name)) != key
+        for table in catalog.tables
+        if declared.get((table.schema, table.name)) != table.key
     ]
 
 
-async def _advance(
-    members: Members, journal: Journal, coordinator: Connection, catalog: Catalog, *, is_healthy: bool
-) -> Outcome:
-    """Take the next step of the set-up or of a rebalance."""
-    if "move" in journal.data:
-        return await _advance_move(members, journal, coordinator, catalog)
-    topology = members.topology
-    staying = [shard for shard in topology.members[1:] if not shard.leaving]
-    names = [shard.name for shard in staying]
-    joining = [shard for shard in staying if shard.name not in catalog.servers]
-    emptied = [name for name in catalog.servers if name not in names and not catalog.buckets_of(name)]
-    planned = next_move(catalog.placement, names, len(catalog.tables))
-    can_proceed = is_healthy and all(shard.ready for shard in staying)
-    if not emptied and not (can_proceed and (joining or planned or not catalog.placement)):
-        if journal.operation is not None:  # Backups and migrations need not wait for a shard that is not ready.
-            await journal.end()
-        return Outcome(members={}, requeue=2.0 if joining or planned else 5.0)
-    if catalog.placement and journal.operation is None and not await journal.begin(REBALANCE):
-        return Outcome(members={})
-    if emptied:
-        await shards.leave(coordinator, emptied[0])
-        progress = f"Removed shard {emptied[0]}"
-    elif joining:
-        await shards.join(members, coordinator, catalog, joining[0])
-        progress = f"Added shard {joining[0].name}"
-    elif planned:
-        move = Move(*planned)
-        journal.data["move"] = asdict(move)
-        await journal.save()
-        progress = move.describe()
-    else:
-        await _place_buckets(members, coordinator, first_placement(topology.buckets, names))
-        progress = "Created the buckets"
-    return Outcome(members={}, progress=progress, requeue=0.2)
-
-
-async def _place_buckets(members: Members, coordinator: Connection, placement: Mapping[int, str]) -> None:
-    owner = quote(members.topology.owner)
-    for name in dict.fromkeys(placement.values()):
-        schemas = [bucket_schema(bucket) for bucket, shard in placement.items() if shard == name]
-        async with members.connect(members.topology.member(name)) as session:
-            await session.execute(";".join(f"CREATE SCHEMA IF NOT EXISTS {s} AUTHORIZATION {owner}" for s in schemas))
-    await coordinator.executemany("INSERT INTO matriarch_fdw.buckets VALUES ($1, $2)", list(placement.items()))
-
-
-async def _advance_move(members: Members, journal: Journal, coordinator: Connection, catalog: Catalog) -> Outcome:
-    move = Move(**journal.data["move"])
-    if catalog.placement[move.buckets[0]] == move.target or members.topology.member(move.target).leaving:
-        await moves.clean_up(members, coordinator, catalog, move)
-        del journal.data["move"]
-    elif move.started is None:
-        await moves.clean_up(members, coordinator, catalog, move)
-        journal.data["move"] = asdict(replace(move, started=await moves.start_copy(members, coordinator, move)))
-    else:
-        try:
-            waiting = await moves.try_cutover(members, coordinator, catalog, move)
-        except CopyLostError:
-            journal.data["move"] = asdict(replace(move, started=None))
-        else:
-            progress = f"{move.describe()}: {waiting or 'switched'}"
-            return Outcome(members={}, progress=progress, requeue=2.0 if waiting else 0.2)
-    await journal.save()
-    return Outcome(members={}, progress=move.describe(), requeue=1.0)
-
-
-async def create_restore_point(members: Members, name: str) -> None:
-    """Create the restore points while the coordinator blocks all writes. Raises Unavailable.
-
-    Recovery stops at the first restore point of a name, so a call that failed must be repeated with another name.
-    """
-    try:
-        async with asyncio.timeout(STEP_SECONDS), AsyncExitStack() as stack:
-            sessions = [await stack.enter_async_context(members.connect(each)) for each in members.topology.members]
-            await _block_writes(sessions[0])
-            for session in sessions:
-                await session.execute("SELECT pg_create_restore_point($1)", name)
-            await sessions[0].execute("COMMIT")
-            for session in sessions:
-                await session.execute(FLUSH)
-    except (asyncpg.PostgresError, TimeoutError) as error:
-        raise Unavailable(
-            f"Cannot create the restore point on all members: {safe_error_text(error)}.", reason="ClusterUnavailable"
-        ) from error
-
-
-async def _block_writes(coordinator: Connection) -> None:
-    for _ in range(RESTORE_POINT_ATTEMPTS):
-        tables = [row[0] for row in await coordinator.fetch(_GUARDED_TABLES)]
-        if await begin_with_locks(coordinator, tables, "SHARE"):
-            return
-        await asyncio.sleep(1)
-    raise Unavailable(
-        "Cannot create the restore point, because a long write transaction is running on the coordinator.",
-        reason="ClusterUnavailable",
+async def _unsharded_tables(coordinator: Connection, topology: Topology) -> list[Problem]:
+    tables = (await read_unsharded(coordinator, topology.tables)).values()
+    message = (
+        "Listed tables are still on the coordinator. Run the Migration again, which shards them or reports why it "
+        f"cannot: {', '.join(f'{table.schema}.{table.name}' for table in tables)}."
     )
+    return [Problem("TableNotDistributed", message, needs_user=True)] if tables else []

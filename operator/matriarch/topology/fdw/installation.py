@@ -63,23 +63,68 @@ CREATE TABLE matriarch_fdw.tables (name text PRIMARY KEY, schema text NOT NULL, 
 CREATE TABLE matriarch_fdw.shared (number int PRIMARY KEY, search_path text NOT NULL, statement text NOT NULL);
 GRANT SELECT, UPDATE (shard) ON matriarch_fdw.buckets TO {owner};
 GRANT SELECT, INSERT, DELETE ON matriarch_fdw.tables, matriarch_fdw.shared TO {owner};
+"""
+
+# What 0.4.0 has added to the coordinator, or replaced.
+_COORDINATOR_UPGRADE = """
+CREATE TABLE matriarch_fdw.defaults AS SELECT {is_new} AS serializable;
+CREATE TABLE matriarch_fdw.write_gate ();  -- Every write transaction locks it, so that a restore point can block them.
+CREATE UNLOGGED TABLE matriarch_fdw.bucket_claims (bucket text PRIMARY KEY);
+CREATE TABLE matriarch_fdw.foreign_keys (
+    placeholder oid PRIMARY KEY, columns int2[], referenced oid, referenced_columns int2[], options text, validated bool
+);
+GRANT SELECT, INSERT, DELETE ON matriarch_fdw.foreign_keys TO {owner};
+
+-- Each server detects conflicts among its own rows only. A transaction that has taken a lock and used several buckets,
+-- or a bucket and a reference table, therefore updates a row for each bucket. Of two that overlap, one gets 40001.
+-- The upsert takes no predicate lock, which could fail the coordinator's commit after the shard has committed.
+CREATE FUNCTION matriarch_fdw.check_isolation(member text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    places text[];
+    has_lock boolean := EXISTS (
+        SELECT FROM pg_lock_status() WHERE pid = pg_backend_pid() AND (locktype = 'advisory'
+            OR locktype = 'relation' AND relation >= 16384
+                AND mode NOT IN ('AccessShareLock', 'RowExclusiveLock', 'SIReadLock')));
+BEGIN
+    IF current_setting('transaction_isolation') <> 'serializable' AND (has_lock OR member <> 'co') THEN
+        RAISE feature_not_supported USING MESSAGE = 'this write needs a SERIALIZABLE transaction in a sharded cluster',
+            DETAIL = format('At %s, a check after a lock can miss committed rows.',
+                upper(current_setting('transaction_isolation'))),
+            HINT = 'Remove the isolation level from the client, or set spec.replication.sharded.serializable to false.';
+    ELSIF has_lock THEN
+        places := ARRAY(
+            SELECT DISTINCT coalesce(bucket, 'co')
+            FROM pg_lock_status(), substring(relation::regclass::text FROM '^matriarch_b([0-9]+)[.]') AS bucket
+            WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'SIReadLock' AND (bucket IS NOT NULL
+                OR (SELECT true FROM pg_trigger WHERE tgrelid = relation AND tgname = 'matriarch_guard')) ORDER BY 1);
+        IF cardinality(places) > 1 THEN
+            INSERT INTO matriarch_fdw.bucket_claims SELECT unnest(array_remove(places, 'co'))
+            ON CONFLICT (bucket) DO UPDATE SET bucket = excluded.bucket;
+        END IF;
+    END IF;
+END $$;
 
 -- The argument is the member that stores the table, or * for all shards.
-CREATE FUNCTION matriarch_fdw.guard() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION matriarch_fdw.guard() RETURNS trigger LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    written pg_catalog.text := pg_catalog.current_setting('matriarch.written', true);
+    written text := current_setting('matriarch.written', true);
 BEGIN
-    IF pg_catalog.current_setting('matriarch.migration', true) = 'on' THEN
+    IF current_setting('matriarch.migration', true) = 'on' THEN
         IF TG_ARGV[0] <> 'co' THEN
-            written := pg_catalog.set_config('matriarch.written', '*', true);
+            written := set_config('matriarch.written', '*', true);
         END IF;
     ELSIF written <> '' OR TG_ARGV[0] = '*' THEN
         RAISE feature_not_supported USING MESSAGE = 'a transaction cannot write to two members of a sharded cluster',
-            DETAIL = CASE TG_ARGV[0] WHEN '*' THEN 'TRUNCATE writes to all shards.' ELSE pg_catalog.format(
+            DETAIL = CASE TG_ARGV[0] WHEN '*' THEN 'TRUNCATE writes to all shards.' ELSE format(
                 'It has written to %s, and this row of %I is on %s.', written, TG_TABLE_NAME, TG_ARGV[0]) END,
             HINT = 'Use one transaction for each value of the shard key, and another for reference tables.';
     ELSE
-        written := pg_catalog.set_config('matriarch.written', TG_ARGV[0], true);
+        LOCK matriarch_fdw.write_gate IN ROW EXCLUSIVE MODE;
+        IF current_setting('matriarch.serializable', true) = 'on' THEN
+            PERFORM matriarch_fdw.check_isolation(TG_ARGV[0]);
+        END IF;
+        written := set_config('matriarch.written', TG_ARGV[0], true);
     END IF;
     IF TG_OP = 'DELETE' THEN
         RETURN OLD;
@@ -117,7 +162,11 @@ def bucket_schema(bucket: int) -> str:
 
 def coordinator_script(owner: str, buckets: int) -> str:
     schemas = (f"CREATE SCHEMA {bucket_schema(bucket)} AUTHORIZATION {quote(owner)};" for bucket in range(buckets))
-    return (_COMMON + _COORDINATOR).format(owner=quote(owner)) + "".join(schemas)
+    return (_COMMON + _COORDINATOR + _COORDINATOR_UPGRADE).format(owner=quote(owner), is_new=True) + "".join(schemas)
+
+
+def upgrade_script(owner: str) -> str:
+    return _COORDINATOR_UPGRADE.format(owner=quote(owner), is_new=False)
 
 
 def shard_script(owner: str) -> str:

@@ -7,9 +7,10 @@ that commit can leave some shards ahead. Every member counts its steps, so the n
 from __future__ import annotations
 
 import hashlib
+import logging
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 import asyncpg
@@ -21,18 +22,22 @@ from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postg
 from matriarch.migrations.guards.postgresql import ShardedStepGuard
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import Step
 from matriarch.postgres.sql import quote
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
 from matriarch.topology.fdw import migration_rules as rules
-from matriarch.topology.fdw.coordinator import Catalog, is_installed, read_catalog
+from matriarch.topology.fdw.coordinator import Catalog, is_current, read_catalog
+from matriarch.topology.fdw.distribution import distribute
+from matriarch.topology.fdw.foreign_keys import rows_depend_on_shards
 from matriarch.topology.fdw.installation import ALLOW_DDL, TEMPLATES, bucket_schema
 from matriarch.topology.fdw.migration_rules import UnsupportedError
-from matriarch.topology.fdw.migration_step import StepTransaction
-from matriarch.topology.fdw.shards import read_shard
-from matriarch.topology.fdw.templates import read_templates
+from matriarch.topology.fdw.migration_step import StepTransaction, shards_ahead
+from matriarch.topology.fdw.templates import read_templates, read_unsharded
+
+log = logging.getLogger(__name__)
 
 _ERRORS = (StepError, UnsupportedError, Unavailable, asyncpg.PostgresError, asyncpg.InterfaceError, OSError)
 _TIMEOUTS = {
@@ -49,7 +54,7 @@ async def open_database(members: Members, url: str) -> AsyncIterator[Database]:
     """Open the coordinator at the application's URL. Nothing runs as the superuser. Raises MatriarchError."""
     async with open_postgresql(url, create=False) as coordinator:
         session = coordinator._session  # noqa: SLF001 - the subclass continues this session
-        if not await is_installed(session) or not (await read_catalog(session)).placement:
+        if not await is_current(session) or not (await read_catalog(session)).placement:
             raise Unavailable("The shards are not set up yet. Try again.", reason=MigrationReason.DATABASE_UNAVAILABLE)
         database = ShardedDatabase(session, coordinator.schema, coordinator.description)
         database.members = members
@@ -70,6 +75,28 @@ class ShardedDatabase(PostgresDatabase):
     async def erase(self, other_schemas: Sequence[str]) -> None:
         raise Refused("A sharded cluster cannot be reset. Create a new one.", reason=MigrationReason.NOT_DEVELOPMENT)
 
+    async def start_deploy(self, pending: Sequence[MigrationFile]) -> None:
+        """New tables need no preparation, because they begin as ordinary tables."""
+
+    async def finish_deploy(self) -> None:
+        if await self.is_deploy_unfinished():
+            await distribute(self._session, self.members, log.info)
+
+    async def is_deploy_unfinished(self) -> bool:
+        try:
+            return bool(await read_unsharded(self._session, self.members.topology.tables))
+        except _ERRORS as error:
+            message = f"The coordinator did not respond: {safe_error_text(error)}. Try again."
+            raise Unavailable(message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
+
+    async def _shard_early(self) -> None:
+        """Shard new tables now if their rows refer to sharded rows, so that later deletes are checked and cascade."""
+        with suppress(Refused, *_ERRORS):  # The end of the deploy tries again, and reports.
+            await self.reset_session()
+            tables = await read_unsharded(self._session, self.members.topology.tables)
+            if not tables.keys() & self._deploy.existing.keys() and await rows_depend_on_shards(self._session, tables):
+                await distribute(self._session, self.members, log.info)
+
     async def run_step(
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
@@ -77,7 +104,7 @@ class ShardedDatabase(PostgresDatabase):
         line: int | None = step.line
         try:
             catalog = await read_catalog(self._session)
-            ahead = await self._shards_ahead(catalog, digest)
+            ahead = await shards_ahead(self.members, catalog, digest)
             if step.transactional:
                 shards = [name for name in catalog.servers if name not in ahead]
                 transaction = await self._begin_step(catalog, shards)
@@ -88,7 +115,7 @@ class ShardedDatabase(PostgresDatabase):
                         await transaction.run(statement)
                 line = None
                 if ahead and await self._session.fetchval("SELECT current_setting('matriarch.written', true)"):
-                    raise UnsupportedError(_cannot_resume(ahead[0]))
+                    raise rules.CannotResumeError(ahead[0])
                 await transaction.finish(digest)
                 await guard.finish()
             elif not await self._change_index_concurrently(catalog, step.statements[0]):
@@ -96,7 +123,10 @@ class ShardedDatabase(PostgresDatabase):
         except _ERRORS as error:
             raise await self._abort(_step_error(error, line)) from error
         # An empty step saves the history row in the open transaction, and commits.
-        return await super().run_step(Step(()), table, make_row, observe_locks=False)
+        result = await super().run_step(Step(()), table, make_row, observe_locks=False)
+        if catalog.tables and make_row().finished_at is not None:
+            await self._shard_early()
+        return result
 
     async def _begin_step(self, catalog: Catalog, shards: Sequence[str]) -> StepTransaction:
         await self._session.execute(self._begin)
@@ -104,24 +134,12 @@ class ShardedDatabase(PostgresDatabase):
         await transaction.start()
         return transaction
 
-    async def _shards_ahead(self, catalog: Catalog, digest: str) -> list[str]:
-        """Return the shards that committed this step in an earlier attempt, which the coordinator did not finish."""
-        ahead = []
-        for shard in (member for member in self.members.topology.members if member.name in catalog.servers):
-            async with self.members.connect(shard, as_owner=True) as session:
-                state = await read_shard(session)
-            if state is not None and (state.version, state.digest) == (catalog.version + 1, digest):
-                ahead.append(shard.name)
-            elif state is None or state.version != catalog.version:
-                raise UnsupportedError(_cannot_resume(shard.name))
-        return ahead
-
     async def _change_index_concurrently(self, catalog: Catalog, statement: Statement) -> bool:
         """Handle a statement outside a transaction. Return False if it only concerns the coordinator.
 
         The buckets change one by one. The template changes last, in a transaction that stays open.
         """
-        if statement.match(r"(DO|CALL)\b"):
+        if catalog.tables and statement.match(r"(DO|CALL)\b"):
             raise UnsupportedError("In a sharded cluster, a DO block or a procedure must run inside a transaction")
         tables = rules.mentioned(statement, await read_templates(self._session))
         if not tables or not statement.match(_INDEX_CONCURRENTLY):
@@ -149,18 +167,11 @@ class ShardedDatabase(PostgresDatabase):
         return True
 
 
-def _cannot_resume(shard: str) -> str:
-    return (
-        f"Shard {shard} has committed a migration that the coordinator has not, and it cannot be completed. Restore "
-        "the backup from before that migration"
-    )
-
-
 def _step_error(error: Exception, line: int | None) -> StepError:
     if isinstance(error, StepError):
         return error
     if isinstance(error, UnsupportedError):
-        return StepError(MigrationReason.UNSUPPORTED, str(error), line)
+        return StepError(MigrationReason.UNSUPPORTED, f"{error}{error.advice}", line)
     state = getattr(error, "sqlstate", "08")
     if state.startswith(("08", "57P")):
         return StepError(MigrationReason.CONNECTION_LOST, safe_error_text(error))

@@ -26,7 +26,26 @@ _ALTER_COLUMN = rf"\bALTER (?:COLUMN )?({IDENTIFIER}) "
 
 
 class UnsupportedError(Exception):
-    """The engine cannot apply a statement. The message has the alternative."""
+    """The engine cannot apply a statement."""
+
+    advice = (
+        ". Leave this migration as it is: make the change by other statements in a new one, and record this one with "
+        "the annotation matriarch.dev/resolve=applied/NAME"
+    )
+
+
+class SpecChangeNeededError(UnsupportedError):
+    advice = ""  # The message has it.
+
+
+class CannotResumeError(UnsupportedError):
+    advice = ""
+
+    def __init__(self, shard: str) -> None:
+        super().__init__(
+            f"Shard {shard} has committed a migration that the coordinator has not, and it cannot be completed. "
+            "Restore the backup from before that migration"
+        )
 
 
 def mentioned(statement: Statement, templates: Templates) -> list[Template]:
@@ -62,25 +81,48 @@ def conversions(statement: Statement, tables: Collection[str]) -> Conversions:
     return {(table, parse_name(found[2], "postgresql")[0]): statement.text[start:]}
 
 
-def refusals(statement: Statement, before: Templates, after: Templates, declared: Sequence[Table]) -> Iterator[str]:
+def added_foreign_key(statement: Statement) -> tuple[str, str] | None:
+    """Return the altered and the referenced table, if the statement only adds a foreign key and validates it."""
+    found = statement.match(
+        rf"{_ALTER_TABLE}ADD (?:CONSTRAINT {IDENTIFIER} )?FOREIGN KEY.*?\bREFERENCES ({QUALIFIED})(?!.* NOT VALID\b)"
+    )
+    return (found[1], found[2]) if found and "," not in _outside_parentheses(statement) else None
+
+
+def table_refusals(table: Template) -> Iterator[str]:
+    key = next((column for column in table.columns if column.name == table.key), None)
+    if key is None:
+        names = ", ".join(column.name for column in table.columns)
+        yield f"Sharded table {table.name} lacks its shard key {table.key}. Its columns are {names}"
+    elif key.is_enum or key.generated:
+        yield f"The shard key {table.key} of table {table.name} cannot be an enum or a generated column"
+    if not table.is_plain:
+        yield (
+            f"Sharded table {table.name} cannot be unlogged, partitioned or inherited, or have a replica identity or "
+            "options for storage and statistics"
+        )
+
+
+def new_unenforced(
+    before: Templates, after: Templates, declared: Sequence[Table], unsharded: Collection[int]
+) -> Iterator[str]:
+    """Yield a message for each new constraint that the spec must accept. Keys to `unsharded` are judged later."""
+    known = {each.id for table in before.values() for each in table.constraints}
+    for name in sorted(after.keys() - {table.name for table in declared if table.unenforced}):
+        for each in after[name].constraints:
+            if not each.enforced and each.id not in known and each.references not in unsharded:
+                yield unenforced_message(each.name, name)
+
+
+def refusals(statement: Statement, before: Templates, after: Templates) -> Iterator[str]:
     """Yield the reasons why the statement's effect on the templates cannot be applied to the shards."""
-    unenforced = {table.name for table in declared if table.unenforced}
     defaults = re.findall(rf"{_ALTER_COLUMN}(?:SET|DROP) DEFAULT", statement.code, re.IGNORECASE)
     for name, table in after.items():
-        previous = before.get(name)
+        previous = before[name]
         if table == previous:
             continue
         key = next((column for column in table.columns if column.name == table.key), None)
-        if key is None or key.is_enum:
-            yield f"Sharded table {name} needs its shard key, a column {table.key} that is not an enum"
-        if not table.is_plain:
-            yield f"Sharded table {name} cannot be unlogged, partitioned or inherited, or have storage options"
-        known = {each.id for each in previous.constraints} if previous else set()
-        for constraint in table.constraints:
-            if not constraint.enforced and constraint.id not in known and name not in unenforced:
-                yield unenforced_message(constraint.name, name)
-        if previous is None:
-            continue
+        yield from table_refusals(table)
         old = {column.number: column for column in previous.columns}
         if key is not None and (
             key.number not in old or (old[key.number].name, old[key.number].type) != (key.name, key.type)
@@ -93,11 +135,11 @@ def refusals(statement: Statement, before: Templates, after: Templates, declared
             ):
                 yield f"Sharded table {name} cannot gain an identity column, or change how {column.name} is generated"
             if was is None and column.name in parse_name(" ".join(defaults), "postgresql"):
-                yield f"Add column {column.name} to sharded table {name}, and change its default in another statement"
+                yield f"One statement cannot add column {column.name} to sharded table {name} and change its default"
 
 
 def unenforced_message(constraint: str, table: str) -> str:
     return (
-        f"Constraint {constraint} cannot be enforced across the shards of table {table}. Include the shard key in it, "
-        f"or accept that with `unenforced: true` for {table} in the cluster's spec"
+        f"Constraint {constraint} cannot be enforced across the shards of table {table}. Accept that with "
+        f"`unenforced: true` for {table} in the cluster's spec"
     )

@@ -14,6 +14,9 @@ import uuid
 from contextlib import suppress
 from dataclasses import dataclass
 
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.common.sessions import Connection
 from matriarch.postgres.conninfo import conninfo_value
@@ -22,7 +25,7 @@ from matriarch.postgres.sql import literal, quote
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
 from matriarch.topology.fdw.coordinator import CUTOVER_LOCK, FLUSH, Catalog, begin_with_locks
-from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, bucket_schema
+from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, TEMPLATES, bucket_schema
 from matriarch.topology.fdw.shards import connection_options, read_login
 from matriarch.topology.fdw.templates import read_templates
 
@@ -35,6 +38,15 @@ _SUBSCRIPTION = """
 SELECT count(*) FILTER (WHERE srsubstate = 'r') AS ready, count(*) AS tables,
     (SELECT sum(apply_error_count + sync_error_count) FROM pg_stat_subscription_stats WHERE subname = $1) AS errors
 FROM pg_subscription s JOIN pg_subscription_rel ON srsubid = s.oid WHERE subname = $1 AND subenabled
+"""
+_IS_CONNECTED = (
+    "SELECT active OR inactive_since > now() - '15s'::interval FROM pg_replication_slots WHERE slot_name = $1"
+)
+_FAILED_WORK = """
+SELECT apply_error_count > 0, ARRAY(
+    SELECT DISTINCT relname::text FROM pg_subscription_rel JOIN pg_class c ON c.oid = srrelid
+    WHERE srsubid = subid AND srsubstate IN ('d', 'f') AND sync_error_count > 0 ORDER BY 1)
+FROM pg_stat_subscription_stats WHERE subname = $1
 """
 _SLOTS = "FROM pg_replication_slots WHERE slot_name = $1 OR slot_name ~ '^pg_[0-9]+_sync_[0-9]+_[0-9]+$'"
 
@@ -58,6 +70,14 @@ class Move:
 
 class CopyLostError(Exception):
     """The copy cannot be trusted or continued."""
+
+
+class ReplicationError(Unavailable):
+    """The subscription has had `count` errors. With None, it is not connected."""
+
+    def __init__(self, message: str, count: int | None) -> None:
+        super().__init__(message, reason="MoveFailed")
+        self.count = count
 
 
 async def start_copy(members: Members, coordinator: Connection, move: Move) -> list[str]:
@@ -99,7 +119,7 @@ async def _source_conninfo(members: Members, coordinator: Connection, target: Co
 async def try_cutover(members: Members, coordinator: Connection, catalog: Catalog, move: Move) -> str | None:
     """Switch the buckets to the target and return None, or return what the move is waiting for.
 
-    Raises CopyLostError, or Unavailable if replication reports errors.
+    Raises CopyLostError or ReplicationError.
     """
     topology = members.topology
     async with (
@@ -118,12 +138,14 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
         if conninfo != await target.fetchval("SELECT subconninfo FROM pg_subscription WHERE subname = $1", NAME):
             await target.execute(f"ALTER SUBSCRIPTION {NAME} CONNECTION {literal(conninfo)}")
         if ready < tables or not await _drain(source, target, time.monotonic() + CATCH_UP_SECONDS):
+            link, log = f"Replication from {move.source} to {move.target}", f"See the PostgreSQL log of {move.target}."
+            is_connected = await source.fetchval(_IS_CONNECTED, NAME)
             if errors:
-                raise Unavailable(
-                    f"Replication from {move.source} to {move.target} has failed {errors} times, and is being retried. "
-                    f"See the PostgreSQL log of {move.target}.",
-                    reason="MoveFailed",
-                )
+                causes = await _likely_causes(members, target)
+                message = " ".join([f"{link} has failed {errors} times.", *causes, log])
+                raise ReplicationError(message, errors if is_connected else None)
+            if not is_connected:
+                raise ReplicationError(f"{link} does not connect. {log}", None)
             return f"{ready} of {tables} tables are copied" if ready < tables else "applying recent changes"
         # The routers belong to the owner, and changing them could run the owner's code.
         async with members.connect(topology.members[0], as_owner=True) as session:
@@ -139,6 +161,30 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
                 return "applying recent changes"
             await _commit(session)
     return None
+
+
+async def _likely_causes(members: Members, target: Connection) -> list[str]:
+    """Infer the cause from the catalog. PostgreSQL reports a subscription's errors only in its log."""
+    ((fails_to_apply, copying),) = await target.fetch(_FAILED_WORK, NAME)
+    causes = [f"The copy of {', '.join(copying)} has not finished."] if copying else []
+    async with members.connect(members.topology.members[0], as_owner=True) as session:
+        for name, table in (await read_templates(session)).items():
+            if not fails_to_apply and name not in copying:
+                continue
+            causes += [
+                f"Rows of {name} may violate the NOT VALID check {each.name}: correct them, or drop it."
+                for each in table.constraints
+                if each.kind == "c" and not each.validated
+            ]
+            if not table.has_primary_key:
+                try:
+                    await session.execute(f"SELECT DISTINCT * FROM {quote(TEMPLATES, name)}")  # noqa: S608
+                except asyncpg.UndefinedFunctionError as error:
+                    causes.append(
+                        f"Table {name} has no primary key, and PostgreSQL {safe_error_text(error)}: add a primary "
+                        "key, change that type (json to jsonb), or pause the table's updates and deletes."
+                    )
+    return causes
 
 
 def _switch_script(catalog: Catalog, move: Move) -> str:
@@ -179,14 +225,20 @@ async def _commit(coordinator: Connection) -> None:
 
 
 async def clean_up(members: Members, coordinator: Connection, catalog: Catalog, move: Move) -> None:
-    """End the replication, and drop the move's buckets on the shard that the coordinator does not use for them."""
+    await drop_copies(members, coordinator, catalog, [move.target, move.source], move.buckets)
+
+
+async def drop_copies(
+    members: Members, coordinator: Connection, catalog: Catalog, shards: list[str], buckets: list[int]
+) -> None:
+    """End the replication, and drop the buckets on those shards that the coordinator does not use for them."""
     await coordinator.execute(FLUSH)
-    for shard in map(members.topology.member, (move.target, move.source)):
+    for shard in map(members.topology.member, shards):
         held = catalog.buckets_of(shard.name)
         try:
             async with members.connect(shard) as session:
                 await _end_replication(session)
-                if unused := [bucket_schema(bucket) for bucket in move.buckets if bucket not in held]:
+                if unused := [bucket_schema(bucket) for bucket in buckets if bucket not in held]:
                     await session.execute(f"DROP SCHEMA IF EXISTS {', '.join(unused)} CASCADE")
         except Unavailable:
             if held or not shard.leaving:  # Otherwise it is about to be deleted.

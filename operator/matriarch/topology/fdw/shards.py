@@ -17,12 +17,19 @@ from matriarch.topology.fdw.coordinator import Catalog, is_installed
 from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, shard_script
 
 _FDW_OPTIONS = {"async_capable": "true", "fetch_size": "1000"}
+_STATE = """
+SELECT version, digest, ARRAY(SELECT substr(nspname, 12)::int FROM pg_namespace WHERE nspname ~ '^matriarch_b[0-9]+$'),
+    'matriarch_move' IN (SELECT subname FROM pg_subscription UNION ALL SELECT pubname FROM pg_publication)
+FROM matriarch_fdw.state
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ShardState:
     version: int
     digest: str  # of the last migration step
+    buckets: list[int]
+    replicates: bool  # It has the publication or the subscription of a move.
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +71,7 @@ async def read_shard(session: Connection) -> ShardState | None:
     """Return None if the engine has not set up this database."""
     if not await is_installed(session):
         return None
-    return ShardState(*(await session.fetch("SELECT version, digest FROM matriarch_fdw.state"))[0])
+    return ShardState(*(await session.fetch(_STATE))[0])
 
 
 async def update_address(coordinator: Connection, catalog: Catalog, topology: Topology, shard: Member) -> None:

@@ -1,0 +1,175 @@
+"""Shard the listed tables that are still ordinary tables on the coordinator, with their rows.
+
+This ends a deploy and a conversion. Each table becomes the template, and a router takes its name. It is one migration
+step: the coordinator commits last and keeps all rows until then, so an interrupted attempt can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.sessions import Connection
+from matriarch.jobs.topology_spec import Table
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.postgres.sql import literal, quote
+from matriarch.topology.engine import Members, Obstacle
+from matriarch.topology.fdw import ddl, foreign_keys
+from matriarch.topology.fdw.coordinator import read_catalog
+from matriarch.topology.fdw.dependencies import ObjectId, search_path
+from matriarch.topology.fdw.dependents import find_dependents, read_properties
+from matriarch.topology.fdw.installation import TEMPLATES, bucket_schema
+from matriarch.topology.fdw.migration_rules import UnsupportedError
+from matriarch.topology.fdw.migration_step import StepTransaction, shards_ahead
+from matriarch.topology.fdw.obstacles import read_obstacles
+from matriarch.topology.fdw.shared_objects import read_shared_objects
+from matriarch.topology.fdw.templates import Template, read_templates, read_unsharded
+
+_DIGEST = "distribution"
+_TEMPORARY_STATES = ("08", "40", "55P03", "57P")
+_SETTINGS = "SET LOCAL row_security = off; SET LOCAL check_function_bodies = off; SET LOCAL extra_float_digits = 3"
+_SEQUENCES = """
+SELECT s.oid, relname, attname, deptype = 'i', seqtypid::regtype::text
+FROM pg_depend JOIN pg_class s ON s.oid = objid JOIN pg_sequence ON seqrelid = objid
+JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1
+"""
+_CHECKSUM = """SELECT count(*), sum(hashtextextended(ROW(t.*)::text COLLATE "C", 0)) FROM {} t"""
+
+
+async def distribute(session: Connection, members: Members, progress: Callable[[str], None]) -> None:
+    """The session is the owner's on the coordinator, with ALLOW_DDL. Raises Refused or Unavailable."""
+    try:
+        catalog = await read_catalog(session)
+        ahead = await shards_ahead(members, catalog, _DIGEST)
+        async with session.transaction(isolation="read_committed"), search_path(session):
+            await session.execute(_SETTINGS)
+            step = StepTransaction(session, members.topology, catalog, list(catalog.servers))
+            await step.start()
+            if tables := await read_unsharded(session, members.topology.tables):
+                await step.lock_routers()
+                await session.execute(f"LOCK {', '.join(quote(t.schema, t.name) for t in tables.values())}")
+                await _drop_earlier_attempt(step, tables, ahead)
+                await _replace_tables(step, tables, progress)
+            await step.finish(_DIGEST)
+    except UnsupportedError as error:
+        raise _refusal(f"{error}.") from error
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, OSError) as error:
+        state = getattr(error, "sqlstate", "08")
+        if state.startswith(_TEMPORARY_STATES):
+            message = f"Sharding the tables was interrupted: {safe_error_text(error)}. Try again."
+            raise Unavailable(message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
+        cause = "A value was rejected" if state.startswith(("22", "P0")) else safe_error_text(error)  # may quote a row
+        raise _refusal(f"{cause} (SQLSTATE {state}).") from error
+
+
+def _refusal(cause: str) -> Refused:
+    return Refused(
+        "The listed tables cannot be sharded, and stay on the coordinator with their rows. Change the cluster's spec "
+        f"or add a migration, then try again. {cause}",
+        reason=MigrationReason.UNSUPPORTED,
+    )
+
+
+def _summary(obstacles: list[Obstacle]) -> str:
+    """Put the complete change of the spec first, because a status message is cut off."""
+    tables = sorted({".".join(each.unenforced) for each in obstacles if each.unenforced})
+    accept = [f"These tables need `unenforced: true` or other constraints: {', '.join(tables)}."] if tables else []
+    return " ".join(accept + [each.message for each in sorted(obstacles, key=lambda each: bool(each.unenforced))])
+
+
+async def _drop_earlier_attempt(step: StepTransaction, tables: Mapping[int, Table], shards: list[str]) -> None:
+    for shard in shards:
+        for schema in map(bucket_schema, step.catalog.buckets_of(shard)):
+            for name in {table.name for table in tables.values()} - step.templates.keys():
+                await step.send(shard, "pg_catalog", f"DROP TABLE IF EXISTS {quote(schema, name)} CASCADE")
+
+
+async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], progress: Callable[[str], None]) -> None:
+    session, before, ids = step.session, step.templates, [ObjectId("pg_class", oid) for oid in tables]
+    validations = await foreign_keys.restore(session, tables)
+    if obstacles := await read_obstacles(session, step.topology, tables, list(before.values())):
+        raise _refusal(_summary(obstacles))
+    shared = await read_shared_objects(session)
+    for each in shared.required_by(ids if step.is_sharing else ids + shared.owned()):
+        await step.share(each.create())
+    dependents = list(filter(None, (await find_dependents(session, shared.dependencies, ids)).values()))
+    properties = [await read_properties(session, table, "TABLE") for table in ids]
+    for dependent in dependents:
+        await session.execute(dependent.drop)
+    for oid, table in tables.items():
+        await _replace_with_router(session, oid, table)
+    await foreign_keys.set_aside(session, step.topology)
+
+    # The buckets get their constraints after the rows, so the order of the tables does not matter.
+    new = [table for table in (await read_templates(session)).values() if table.id in tables]
+    bare = step.templates = {**before, **{table.name: replace(table, constraints=()) for table in new}}
+    await step.change_buckets(before, {})
+    for number, template in enumerate(new, 1):
+        progress(f"Copying table {template.name} to the shards ({number} of {len(new)})")
+        count = await _copy_rows(session, template, step.catalog.placement)
+        progress(f"Table {template.name} has the same {count} rows on the shards, by count and checksum")
+    await session.execute(";".join([f"TRUNCATE {', '.join(quote(TEMPLATES, name) for name in bare)}", *validations]))
+    progress("Creating indexes and constraints on the shards")
+    step.templates = await read_templates(session)
+    await step.change_buckets(bare, {})
+
+    dependents.reverse()
+    refreshes = filter(None, (dependent.refresh for dependent in dependents))
+    for script in (*properties, *(each.create for each in dependents), "SET LOCAL row_security = on", *refreshes):
+        await session.execute(script)
+
+
+async def _replace_with_router(session: Connection, oid: int, table: Table) -> None:
+    """The router takes over the sequences of serial columns, and continues those of identity columns."""
+    router, template = quote(table.schema, table.name), quote(TEMPLATES, table.name)
+    serials, identities = [], []
+    for sequence, name, column, is_identity, data_type in await session.fetch(_SEQUENCES, oid):
+        if is_identity:
+            properties = await read_properties(session, ObjectId("pg_class", sequence), "SEQUENCE")
+            identities.append(
+                (name, column, f"ALTER SEQUENCE {quote(table.schema, name)} AS {data_type}; {properties}")
+            )
+        else:
+            await session.execute(f"ALTER SEQUENCE {quote(table.schema, name)} OWNED BY NONE")
+            serials.append(f"ALTER SEQUENCE {quote(table.schema, name)} OWNED BY {router}.{quote(column)}")
+    owner = await session.fetchval("SELECT relowner::regrole::text FROM pg_class WHERE oid = $1", oid)
+    statements = [
+        f"DROP TRIGGER IF EXISTS matriarch_guard ON {router}",
+        f"ALTER TABLE {router} SET SCHEMA {TEMPLATES}",
+        f"ALTER TABLE {template} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
+        *ddl.create_router(table),
+        f"ALTER TABLE {router} OWNER TO {owner}",
+    ]
+    await session.execute(";".join(statements + serials))
+    await session.execute("INSERT INTO matriarch_fdw.tables VALUES ($1, $2, $3)", table.name, table.schema, table.key)
+    for name, column, properties in identities:
+        qualified = literal(quote(table.schema, name))
+        if await session.fetchval(f"SELECT to_regclass({qualified}) IS NULL"):
+            created = await session.fetchval("SELECT pg_get_serial_sequence($1, $2)", router, column)
+            await session.execute(f"ALTER SEQUENCE {created} RENAME TO {quote(name)}")
+        position = f"SELECT setval({qualified}, last_value, is_called) FROM {quote(TEMPLATES, name)}"  # noqa: S608
+        await session.execute(f"{position}; {properties}")
+
+
+async def _copy_rows(session: Connection, table: Template, placement: Mapping[int, str]) -> int:
+    """Create the partitions, fill them, and return the number of rows. Triggers come last, as they prevent batches."""
+    template, afterwards = quote(TEMPLATES, table.name), []
+    for bucket, shard in placement.items():
+        create, guard = ddl.create_partition(table.schema, table.name, bucket, len(placement), shard)
+        await session.execute(f"{create} OPTIONS (batch_size '100')")
+        partition = quote(bucket_schema(bucket), table.name)
+        afterwards += [f"ALTER FOREIGN TABLE {partition} OPTIONS (DROP batch_size)", guard]
+    columns = ", ".join(quote(column.name) for column in table.columns if not column.generated)
+    await session.execute(
+        f"INSERT INTO {table.router} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM {template}"  # noqa: S608
+    )
+    (original,), (copy,) = [await session.fetch(_CHECKSUM.format(name)) for name in (template, table.router)]
+    if original != copy:
+        raise _refusal(f"The {copy[0]} copied rows of {table.name} differ from its {original[0]} original rows.")
+    await session.execute(";".join(afterwards))
+    return int(copy[0])

@@ -1,0 +1,104 @@
+"""Find every reason why the listed tables cannot be sharded. It only reads, and needs nothing installed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+
+import asyncpg
+
+from matriarch.common.sessions import Connection
+from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.topology.engine import Obstacle
+from matriarch.topology.fdw.dependencies import ObjectId, describe, search_path
+from matriarch.topology.fdw.dependents import find_dependents
+from matriarch.topology.fdw.migration_rules import table_refusals, unenforced_message
+from matriarch.topology.fdw.shared_objects import read_shared_objects
+from matriarch.topology.fdw.templates import Template, describe_tables
+
+_INCOMING_KEYS = """
+SELECT conname, confrelid FROM pg_constraint WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0
+ORDER BY 1
+"""
+_OTHER_OWNERS = """
+SELECT other.oid FROM pg_roles other, pg_roles own
+WHERE own.rolname = $1 AND NOT pg_has_role(own.oid, other.oid, 'USAGE')
+"""
+_OWNED_BY = """
+SELECT oid FROM pg_class WHERE relowner = ANY($2)
+    AND (oid = ANY($1) OR oid IN (SELECT conrelid FROM pg_constraint WHERE confrelid = ANY($1)))
+"""
+
+
+async def read_obstacles(
+    session: Connection, topology: Topology, unsharded: Mapping[int, Table], templates: Sequence[Template] = ()
+) -> list[Obstacle]:
+    """Judge the unsharded tables, given by OID, beside those that are sharded already. Needs a transaction."""
+    sharded = {table.id: Table(schema=table.schema, name=table.name, key=table.key) for table in templates}
+    tables = await describe_tables(session, {**sharded, **unsharded})
+    found = list(_table_obstacles(tables, unsharded, topology))
+    async with search_path(session):
+        for name, oid in await session.fetch(_INCOMING_KEYS, list(unsharded), [table.id for table in tables]):
+            if not (table := unsharded[oid]).unenforced:
+                found.append(Obstacle(unenforced_message(name, table.name), (table.schema, table.name)))
+        found += [
+            Obstacle(f"The type of the shard key {table.key} of table {table.name} has no hash. Choose another key")
+            for table in tables
+            if table.id in unsharded and not await _can_hash_key(session, table)
+        ]
+        found += [Obstacle(message) async for message in _dependency_obstacles(session, topology.owner, unsharded)]
+    return [Obstacle(f"{each.message}.", each.unenforced) for each in found]
+
+
+def _table_obstacles(
+    tables: Sequence[Template], unsharded: Mapping[int, Table], topology: Topology
+) -> Iterator[Obstacle]:
+    accepted = {(table.schema, table.name) for table in topology.tables if table.unenforced}
+    names = Counter(table.name for table in tables)
+    names.update(each.name for table in tables for each in table.constraints if each.kind in "ipux")
+    for name in (name for name, count in names.items() if count > 1):
+        yield Obstacle(f"Two sharded tables or their indexes have the name {name}, in different schemas. Rename one")
+    for table in tables:
+        if table.id in unsharded:
+            yield from map(Obstacle, table_refusals(table))
+        for constraint in () if (table.schema, table.name) in accepted else table.constraints:
+            if not constraint.enforced and (table.id in unsharded or constraint.references in unsharded):
+                yield Obstacle(unenforced_message(constraint.name, table.name), (table.schema, table.name))
+
+
+async def _can_hash_key(session: Connection, table: Template) -> bool:
+    key_type = next((column.type for column in table.columns if column.name == table.key), "int")
+    await session.execute("SAVEPOINT hash")
+    try:
+        await session.execute(f"SELECT hash_array_extended(ARRAY[NULL::{key_type}], 0)")
+    except asyncpg.PostgresError as error:  # A domain may refuse the null.
+        await session.execute("ROLLBACK TO hash; RELEASE hash")
+        return not isinstance(error, asyncpg.UndefinedFunctionError)
+    await session.execute("RELEASE hash")
+    return True
+
+
+async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapping[int, Table]) -> AsyncIterator[str]:
+    shared = await read_shared_objects(session)
+    dependencies, others = shared.dependencies, [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
+    not_owned = {ObjectId("pg_class", row[0]) for row in await session.fetch(_OWNED_BY, list(unsharded), others)}
+    for oid, table in unsharded.items():
+        own = ObjectId("pg_class", oid)
+        for used in sorted(dependencies.requirements(own) - shared.portable.keys()):
+            yield (
+                f"A column, check or index of sharded table {table.name} uses {await describe(session, used)}, which "
+                "shards cannot have: your functions and reference tables stay on the coordinator. Remove that use"
+            )
+        keys = {part for part in dependencies.parts[own] if part.catalog == "pg_constraint"}
+        for each, dependent in (await find_dependents(session, dependencies, [own])).items():
+            if dependent is None:
+                yield f"Sharded table {table.name} cannot keep the dependent {await describe(session, each)}. Remove it"
+            elif dependencies.uses[each] & keys:
+                yield (
+                    f"The {await describe(session, each)} relies on the primary key of sharded table {table.name}, "
+                    "which only the shards have. List all its columns in GROUP BY"
+                )
+            elif dependent.owner in others:
+                not_owned.add(each)
+    for each in sorted(not_owned):
+        yield f"Sharding must change {await describe(session, each)}, which {owner} does not own. Change its owner"
