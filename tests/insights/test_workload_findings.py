@@ -270,8 +270,8 @@ async def test_no_value_reaches_a_report_or_the_history(pg: Postgres, tmp_path: 
 async def test_planning_runs_nothing(pg: Postgres) -> None:
     await pg.execute("CREATE SEQUENCE runs")
     async with open_planner(pg.server(), "app") as planner:
-        assert await planner.explain("""DELETE FROM "Session" WHERE nextval('runs') > $1""", "app")
-        assert await planner.explain("SELECT 1; SELECT nextval('runs')", "app") is None
+        assert await planner.explain("""DELETE FROM "Session" WHERE nextval('runs') > $1""", "public")
+        assert await planner.explain("SELECT 1; SELECT nextval('runs')", "public") is None
     async with pg.session() as connection:
         assert await connection.fetchval("SELECT is_called FROM runs") is False
 

@@ -30,7 +30,8 @@ CREATE EXTENSION pg_stat_statements"""
 
 
 class Postgres:
-    def __init__(self, rootfs: Rootfs, folder: Path) -> None:
+    def __init__(self, rootfs: Rootfs, folder: Path, libraries: str = "pg_stat_statements") -> None:
+        self._libraries = libraries
         self._rootfs = rootfs
         self._volume = folder
         self._process: subprocess.Popen[bytes] | None = None
@@ -50,7 +51,8 @@ class Postgres:
 
     async def start(self) -> None:
         settings = ["listen_addresses=127.0.0.1", f"port={self.port}", "fsync=off", "autovacuum=off"]
-        settings += ["shared_preload_libraries=pg_stat_statements", "unix_socket_directories="]
+        settings += [f"shared_preload_libraries={self._libraries}", "unix_socket_directories="]
+        settings += ["timescaledb.telemetry_level=off"] if "timescaledb" in self._libraries else []
         (self._volume / "pgdata" / "postmaster.pid").unlink(missing_ok=True)
         argv = ["postgres", "-D", DATA, *(f"--{setting}" for setting in settings)]
         self._process = self._rootfs.popen(argv, data=self._volume, stderr=subprocess.DEVNULL)

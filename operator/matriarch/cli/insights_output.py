@@ -12,8 +12,9 @@ from typing import Any, TypeVar
 from matriarch.cli.doctor.check import Area, Check
 from matriarch.cli.terminal import note, printable, show, table
 from matriarch.common.errors import MatriarchError
-from matriarch.common.insights import Finding, Inspection, QueryStats, Report, Value
+from matriarch.common.insights import Finding, Inspection, QueryStats, Report, SkippedCheck, Value
 from matriarch.common.progress import duration, size
+from matriarch.insights.shorten import shorten_all
 
 T = TypeVar("T")
 
@@ -70,7 +71,9 @@ def format_inspection(inspection: Inspection) -> str:
 
 
 def format_report(report: Report) -> str:
-    sections = [format_findings(report.findings)]
+    is_partial = report.skipped and not report.findings
+    sections = ["No findings from the checks that ran." if is_partial else format_findings(report.findings)]
+    sections += map(_format_skipped, report.skipped)
     if report.queries:
         period = f" in the last {duration(report.window_seconds)}" if report.window_seconds else ""
         sections.append(f"Statements by total time{period}:\n{_format_queries(report.queries[:MAX_QUERIES])}")
@@ -82,8 +85,12 @@ def format_findings(findings: Sequence[Finding]) -> str:
 
 
 def _format_finding(finding: Finding) -> str:
+    # `verified` is the released name for an estimate, and the IDs are for programs.
+    hidden = ("verified", "queryIds") if "verified" in finding.evidence else ()
     evidence = [
-        f"{_label(key)} {_value(key, value)}" for key, value in finding.evidence.items() if value not in (None, "")
+        f"{_label(key)} {_value(key, value)}"
+        for key, value in finding.evidence.items()
+        if value not in (None, "") and key not in hidden
     ]
     fields = {
         "database": finding.database,
@@ -93,7 +100,16 @@ def _format_finding(finding: Finding) -> str:
         "fix": finding.fix,
         "sql": finding.sql,
     }
-    lines = [f"{finding.severity.upper():<9} {finding.title} [{finding.id}]"]
+    return _format_block(f"{finding.severity.upper():<9} {finding.title} [{finding.id}]", fields)
+
+
+def _format_skipped(check: SkippedCheck) -> str:
+    fields = {"database": check.database, "cause": check.cause, "fix": check.fix}
+    return _format_block(f"{'SKIPPED':<9} {check.check} [{check.area}]", fields)
+
+
+def _format_block(heading: str, fields: Mapping[str, str | None]) -> str:
+    lines = [heading]
     for label, text in fields.items():
         if text:
             # Only a plan has several lines. Elsewhere a line break is part of a name.
@@ -103,6 +119,7 @@ def _format_finding(finding: Finding) -> str:
 
 
 def _format_queries(queries: Sequence[QueryStats]) -> str:
+    texts = shorten_all([each.query or "" for each in queries], _QUERY_WIDTH)
     rows = [
         (
             f"{each.share:.0%}",
@@ -111,9 +128,9 @@ def _format_queries(queries: Sequence[QueryStats]) -> str:
             f"{each.rows_per_call:.1f}",
             each.database,
             each.id,
-            text if len(text := each.query or "-") <= _QUERY_WIDTH else f"{text[: _QUERY_WIDTH - 3]}...",
+            text or "-",
         )
-        for each in queries
+        for each, text in zip(queries, texts, strict=True)
     ]
     return table(("SHARE", "CALLS", "MEAN", "ROWS", "DATABASE", "ID", "QUERY"), rows)
 

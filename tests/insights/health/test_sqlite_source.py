@@ -103,6 +103,8 @@ async def test_the_advice_replaces_dropped_indexes(codepal, analyze):
             "missing-index",
             ["Project(ownerId, updatedAt, name)"],
         ),
+        ("SELECT * FROM User WHERE 1=1 ORDER BY createdAt LIMIT 9", "missing-index", ["User(createdAt)"]),
+        ("SELECT * FROM User WHERE name LIKE '%a%' ORDER BY createdAt LIMIT 9", "missing-index", []),
         ("SELECT * FROM User u WHERE u.name LIKE '%a%'", "full-scan", ["User in statement 1"]),
         ("SELECT * FROM User u WHERE u.name LIKE '%a%'", "missing-index", []),
         ("SELECT * FROM User WHERE role = ? ORDER BY length(name)", "temporary-sort", ["statement 1"]),

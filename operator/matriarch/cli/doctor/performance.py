@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from matriarch.cli.doctor.check import Check, Problem, or_pass
 from matriarch.common.insights import Finding, MetricPoint, Report
@@ -12,7 +12,7 @@ from matriarch.common.progress import size
 MAX_LISTED = 5  # findings per check
 LOW_SPACE_SHARE, LOW_SPACE_BYTES = 0.1, 10 << 30  # Free space is low if it is below both.
 
-_QUERIES = {"slow-query", "query-regression", "n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
+_QUERIES = {"n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
 _LOCKS = {"blocking-chain", "idle-transaction", "prepared-transaction"}
 
 
@@ -32,16 +32,17 @@ def check_performance(facts: PerformanceFacts) -> list[Check]:
         own = list(_finding_checks(name, [finding for finding in findings if finding.severity != "info"]))
         if name == "resources" and facts.metrics is not None:
             own += _volume_checks(facts.metrics)
+        own += [Check(name, "skip", replace(one, fix=None).note, one.fix) for one in report.skipped if one.area == name]
         if not own and name == "queries" and not report.queries:
             own = [Check(name, "skip", "No statement statistics are available.", "`matriarch insights` shows why.")]
         if name != "locks" or report.engine != "sqlite":
             hints = f" `matriarch insights` has hints ({len(findings)})." if findings else ""
             checks += or_pass(name, own, f"Nothing needs attention.{hints}")
-    return checks + [Check("notes", "skip", note) for note in report.notes]
+    return checks + [Check("notes", "skip", note) for note in report.remarks]
 
 
 def _check_for(finding_id: str) -> str:
-    if finding_id in _QUERIES:
+    if finding_id in _QUERIES or "query" in finding_id or "statement" in finding_id:
         return "queries"
     return "indexes" if "index" in finding_id else "locks" if finding_id in _LOCKS else "resources"
 

@@ -3,17 +3,30 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
-from matriarch.common.insights import Finding, Value
+from matriarch.common.insights import Basis, Finding, Severity, Value
 from matriarch.insights.history import DAY, HOUR, IndexUsage
-from matriarch.insights.postgresql.advisor import Advice
+from matriarch.insights.postgresql.advice.results import Advice
 from matriarch.insights.postgresql.catalog import Index
+from matriarch.insights.postgresql.conditions import CONSTANT
 from matriarch.insights.postgresql.plans import Table
+from matriarch.insights.postgresql.statements import keywords
 
 UNUSED_SECONDS = 14 * DAY
 WARNING_SAVED_MS = 1000
 WARNING_CALLS = 10
+MAX_COVER_RATIO = 2
+MAX_EXTRA_BYTES_PER_SCAN = 16384
+
+_HOW_TO_CREATE = {
+    "table": "Create the index outside a transaction, and add it to your migrations.",
+    "partitioned": "Create the index on the parent, so that later partitions get it, and add it to your migrations. "
+    "This blocks writes while it runs. To avoid that, first create the same index CONCURRENTLY on each partition; "
+    "the statement then only attaches them.",
+    "hypertable": "Create the index outside a transaction, and add it to your migrations. "
+    "It blocks writes to one chunk at a time.",
+}
 
 
 def missing_indexes(advice: Sequence[Advice]) -> list[Finding]:
@@ -30,25 +43,51 @@ def _missing_index(advice: Advice) -> Finding:
         "statements": len(gains),
         "calls": calls,
         "meanMs": round(main.statement.day.mean_ms, 2),
-        "costBefore": main.cost_before,
+        "costBefore": round(main.cost_before, 2),
+        "indexWrites": advice.index_writes,
     }
-    subject = f"{advice.index.table} ({advice.index.columns})"
+    index, kind, caveats = advice.index, "missing-index", list(advice.caveats)
+    severity: Severity = "info"
     if main.cost_after is None:
-        title = f"An index on {subject} may avoid a full table scan (unverified)"
+        title = f"An index on {index} may avoid a scan of the table (unchecked)"
+        caveats.append("The planner has not checked this advice: compare EXPLAIN (ANALYZE, BUFFERS) before and after.")
     else:
-        evidence |= {"costAfter": main.cost_after, "sizeBytes": advice.size_bytes, "estimatedSavedMs": round(saved_ms)}
-        title = f"An index on {subject} cuts a query's cost by {min(1 - main.cost_after / main.cost_before, 0.99):.0%}"
-    halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
-    return Finding(
-        "missing-index",
-        "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info",
-        subject,
-        title,
-        "Create the index outside a transaction, and add it to your migrations. Each index slows writes a little.",
-        evidence,
-        f"CREATE INDEX CONCURRENTLY ON {advice.index.target};",
-        **main.statement.reference(),
-    )
+        evidence["costAfter"] = round(main.cost_after, 2)
+        evidence |= {"sizeBytes": advice.size_bytes, "estimatedSavedMs": round(saved_ms)}
+        title = f"An index on {index} cuts a query's cost by an estimated {min(main.share, 0.99):.0%}"
+        if {"order", "limit", "offset"} <= keywords(main.statement.text):
+            caveats.append("The estimate is for the first page. A large OFFSET can be slower through an index.")
+    if advice.requires:
+        evidence["requires"] = "; ".join(map(str, advice.requires))
+        caveats.insert(0, f"First index {evidence['requires']}: alone, this index can slow another query down.")
+
+    sql = None
+    if advice.objection:
+        kind, title, fix = (
+            "index-not-advised",
+            f"An index on {index} fits a query, but is not advised",
+            advice.objection,
+        )
+    elif not all(key.is_complete for key in index.keys):
+        kind = "unindexed-expression"
+        template = " ".join(_create_statements(advice))
+        fix = " ".join([f"Replace each {CONSTANT} with the query's own, which is not recorded: {template}", *caveats])
+    else:
+        caveats += ["Run the statements one at a time."] if advice.extension else []
+        sql, fix = " ".join(_create_statements(advice)), " ".join([_HOW_TO_CREATE[advice.table_kind], *caveats])
+        halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
+        severity = "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info"
+    evidence["queryIds"] = ", ".join(gain.statement.id for gain in gains)
+    basis: Basis = "unchecked" if main.cost_after is None else "estimated"
+    return Finding(kind, severity, str(index), title, fix, evidence, sql, **main.statement.reference(), basis=basis)
+
+
+def _create_statements(advice: Advice) -> list[str]:
+    """PostgreSQL and TimescaleDB both refuse CONCURRENTLY on a parent."""
+    verb = "CREATE INDEX CONCURRENTLY" if advice.table_kind == "table" else "CREATE INDEX"
+    storage = "timescaledb.transaction_per_chunk" if advice.table_kind == "hypertable" else ""
+    extension = [f"CREATE EXTENSION IF NOT EXISTS {advice.extension};"] if advice.extension else []
+    return [*extension, f"{verb} ON {advice.index.table.sql} {advice.index.definition(storage)};"]
 
 
 def _covers(wider: Index, index: Index) -> bool:
@@ -62,12 +101,23 @@ def _covers(wider: Index, index: Index) -> bool:
     return comparable and keys == index.keys and set(index.columns) <= set(wider.columns)
 
 
-def find_duplicates(indexes: Sequence[Index]) -> dict[Index, Index]:
+def _is_cheap_substitute(wider: Index, index: Index, used_elsewhere: Collection[str]) -> bool:
+    """Return whether the scans of `index` would read little more through `wider`."""
+    extra_bytes = wider.size_bytes - index.size_bytes
+    if wider.columns == index.columns or wider.size_bytes <= index.size_bytes * MAX_COVER_RATIO:
+        return True
+    # The length of scans is known only on this instance.
+    share_per_scan = 1 if index.oid in used_elsewhere else index.passes / max(index.scans, 1)
+    return extra_bytes * share_per_scan <= MAX_EXTRA_BYTES_PER_SCAN
+
+
+def find_duplicates(indexes: Sequence[Index], used_elsewhere: Collection[str] = ()) -> dict[Index, Index]:
     """Map each redundant index to one that covers it and is not redundant itself."""
     kept: dict[Table, list[Index]] = defaultdict(list)
     duplicates = {}
     for index in sorted(indexes, key=lambda one: (one.droppable, -len(one.keys), -len(one.columns), int(one.oid))):
-        cover = next((other for other in kept[index.table] if _covers(other, index)), None)
+        covers = (other for other in kept[index.table] if _covers(other, index))
+        cover = next((other for other in covers if _is_cheap_substitute(other, index, used_elsewhere)), None)
         if cover and index.droppable:
             duplicates[index] = cover
         else:
@@ -75,7 +125,15 @@ def find_duplicates(indexes: Sequence[Index]) -> dict[Index, Index]:
     return duplicates
 
 
-def duplicate_indexes(database: str, indexes: Sequence[Index]) -> list[Finding]:
+def duplicate_indexes(database: str, indexes: Sequence[Index], others: Sequence[IndexUsage] | None) -> list[Finding]:
+    """`others` is the usage on the other instances, or None if it is unknown."""
+    used = {
+        oid
+        for one in others or ()
+        for (name, oid), use in one.indexes.items()
+        if name == database and (use.scans or use.last_used)
+    }
+    duplicates = find_duplicates(indexes, {index.oid for index in indexes} if others is None else used)
     return [
         _drop_finding(
             "duplicate-index",
@@ -83,9 +141,9 @@ def duplicate_indexes(database: str, indexes: Sequence[Index]) -> list[Finding]:
             index,
             f"The index {index.name} on {index.table} is covered by {cover.name}",
             "Drop it, and remove it from your migrations. Queries will use the other index.",
-            {"coveredBy": cover.name},
+            {"coveredBy": cover.name, "coverBytes": cover.size_bytes, "scans": index.scans},
         )
-        for index, cover in sorted(find_duplicates(indexes).items(), key=lambda pair: -pair[0].size_bytes)
+        for index, cover in sorted(duplicates.items(), key=lambda pair: -pair[0].size_bytes)
     ]
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Any, NamedTuple
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Literal, NamedTuple
 
 from matriarch.insights.redact import redact_expression
 from matriarch.postgres.sql import quote
@@ -14,6 +16,12 @@ MAX_LINES = 100
 _SCANS = ("Seq Scan", "Index Scan", "Index Only Scan", "Bitmap Heap Scan")
 
 Node = dict[str, Any]
+TableKind = Literal["table", "partitioned", "hypertable", "internal"]
+"""Internal tables belong to PostgreSQL, an extension or Matriarch."""
+
+
+def unquote(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name.startswith('"') else name
 
 
 class Table(NamedTuple):
@@ -25,12 +33,63 @@ class Table(NamedTuple):
         return f"{quote(self.schema)}.{quote(self.name)}"
 
     def __str__(self) -> str:
-        return f"{self.schema}.{self.name}"
+        return f"{self.schema}.{self.name}" if self.schema else self.name
+
+
+class Relation(NamedTuple):
+    """A table, a partition or a chunk."""
+
+    parent: Table
+    """The table that the user created. That is the relation itself, unless it is a partition or a chunk."""
+    kind: TableKind = "table"
+    """Of the parent."""
+    pages: int = 0
+    rows: float = 0
+    row_security: bool = False
+
+
+class Column(NamedTuple):
+    type: str
+    modifier: int = -1
+    is_unbounded: bool = False
 
 
 @dataclass(frozen=True, slots=True)
+class Scan:
+    """The nodes that read one of the user's tables. There is one for each partition or chunk."""
+
+    table: Table
+    nodes: list[Node] = field(default_factory=list)
+    relations: dict[Table, Relation] = field(default_factory=dict)
+
+    @property
+    def kind(self) -> TableKind:
+        return next((one.kind for one in self.relations.values() if one.kind != "table"), "table")
+
+    @property
+    def pages(self) -> int:
+        return sum(one.pages for one in self.relations.values())
+
+    @property
+    def rows(self) -> float:
+        return sum(one.rows for one in self.relations.values())
+
+    @property
+    def row_security(self) -> bool:
+        return any(one.row_security for one in self.relations.values())
+
+    @property
+    def is_sequential(self) -> bool:
+        return bool(max(self.nodes, key=lambda node: node["Total Cost"])["Node Type"] == "Seq Scan")
+
+
+@dataclass(frozen=True)
 class Plan:
     root: Node
+    relations: Mapping[Table, Relation] = field(default_factory=dict)
+    search_path: str = ""
+    needs_session: bool = False
+    """True if the row estimates depend on a setting that only the application's session has."""
 
     @property
     def cost(self) -> float:
@@ -38,6 +97,13 @@ class Plan:
 
     @property
     def rows(self) -> float:
+        """Return the rows that the statement is expected to return or change."""
+        top = self.root
+        if top["Node Type"] == "Custom Scan":  # TimescaleDB wraps the writes to a hypertable.
+            top = top.get("Plans", [top])[0]
+        if top["Node Type"] == "ModifyTable":
+            sources = (node for node in top.get("Plans", ()) if node["Parent Relationship"] == "Outer")
+            return float(next(sources, top)["Plan Rows"])
         return float(self.root["Plan Rows"])
 
     def nodes(self) -> Iterator[Node]:
@@ -46,16 +112,39 @@ class Plan:
     def has(self, *node_types: str) -> bool:
         return any(node["Node Type"] in node_types for node in self.nodes())
 
-    def scans(self) -> dict[str, tuple[Table, Node]]:
-        """Return the scans of the user's tables by alias, which is unique within a plan."""
-        return {
-            node["Alias"]: (Table(node["Schema"], node["Relation Name"]), node)
-            for node in self.nodes()
-            if node["Node Type"] in _SCANS and not node["Schema"].startswith("pg_")
+    def index_names(self) -> set[str]:
+        return {node["Index Name"] for node in self.nodes() if "Index Name" in node}
+
+    def relation(self, node: Node) -> Relation:
+        return self.relations.get(table_of(node)) or Relation(table_of(node))
+
+    @cached_property
+    def scans(self) -> dict[str, Scan]:
+        """The scans of the user's tables by alias. The partitions of a table share the alias of the first."""
+        scans: dict[str, Scan] = {}
+        shared: dict[Table, str] = {}
+        for node in self.nodes():
+            if node["Node Type"] in _SCANS and (relation := self.relation(node)).kind != "internal":
+                alias = node["Alias"] if relation.kind == "table" else shared.setdefault(relation.parent, node["Alias"])
+                scan = scans.setdefault(alias, Scan(relation.parent))
+                scan.nodes.append(node)
+                scan.relations[table_of(node)] = relation
+        return scans
+
+    @cached_property
+    def aliases(self) -> dict[str, str]:
+        """The key in `scans` for each name that expressions use. Joins and sorts name the parent of partitions."""
+        own = {node["Alias"]: alias for alias, scan in self.scans.items() for node in scan.nodes}
+        parents = {
+            name: alias
+            for alias, scan in self.scans.items()
+            for name in (scan.table.name, re.sub(r"_\d+$", "", alias))
+            if scan.kind != "table"
         }
+        return parents | own
 
     def tables(self) -> set[Table]:
-        return {table for table, _ in self.scans().values()}
+        return {scan.table for scan in self.scans.values()}
 
     def render(self) -> str:
         """Return the plan much as EXPLAIN prints it, without the constants that views and policies contribute."""
@@ -67,6 +156,10 @@ class Plan:
                     expression = redact_expression(value if isinstance(value, str) else ", ".join(value))
                     lines.append("    " * depth + ("     " if depth else "  ") + f"{label}: {expression[:1000]}")
         return "\n".join(lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], "..."])
+
+
+def table_of(node: Node) -> Table:
+    return Table(node.get("Schema", ""), node["Relation Name"])
 
 
 def _walk(node: Node, depth: int = 0) -> Iterator[tuple[int, Node]]:

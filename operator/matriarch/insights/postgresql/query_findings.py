@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from matriarch.common.insights import Finding, Severity, Value
 from matriarch.insights.history import Counters
-from matriarch.insights.postgresql.candidates import comparisons
 from matriarch.insights.postgresql.catalog import ForeignKey
+from matriarch.insights.postgresql.conditions import comparisons
 from matriarch.insights.postgresql.plans import Table
-from matriarch.insights.postgresql.statements import Statement, is_select, keywords
+from matriarch.insights.postgresql.statements import Statement, is_select, keywords, table_names
 from matriarch.insights.redact import is_query
 
 SLOW_MS = 100
@@ -42,7 +42,7 @@ def slow_query(statement: Statement) -> Finding | None:
         "slow-query",
         "warning" if recent.mean_ms >= VERY_SLOW_MS and recent.calls >= VERY_SLOW_CALLS else "info",
         statement,
-        f"A query takes {recent.mean_ms:,.0f} ms on average",
+        f"{_describe(statement)} takes {recent.mean_ms:,.0f} ms on average",
         "Apply the index advice for this query, if there is any. Otherwise start at the costliest step of its plan. "
         "A slow query that reads few blocks is usually waiting for a lock.",
     )
@@ -60,7 +60,7 @@ def regression(statement: Statement) -> Finding | None:
         "query-regression",
         "warning" if reads_more or recent.mean_ms >= VERY_SLOW_MS else "info",
         statement,
-        f"A query slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
+        f"{_describe(statement)} slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
         "It reads more blocks than before. Check whether a migration dropped an index, and run ANALYZE on its tables."
         if reads_more
         else "It reads about as many blocks as before. Check for lock waits, and for a lack of CPU or disk throughput.",
@@ -79,7 +79,7 @@ def unbounded_result(statement: Statement) -> Finding | None:
         "unbounded-result",
         "warning" if recent.rows_per_call >= VERY_MANY_ROWS else "info",
         statement,
-        f"A query without LIMIT returns {recent.rows_per_call:,.0f} rows per call",
+        f"{_describe(statement)} without LIMIT returns {recent.rows_per_call:,.0f} rows per call",
         "Read the rows in pages, with ORDER BY and LIMIT (in Prisma, `take` and `cursor`), or aggregate them in SQL.",
     )
 
@@ -118,6 +118,17 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
                 parentRows=parent.recent.rows,
                 callsPerParentCall=round(length, 1),
             )
+
+
+def _describe(statement: Statement) -> str:
+    """Name the table that the statement writes, or else the one with the costliest scan."""
+    if plan := statement.plan:
+        written = [plan.relation(node).parent for node in plan.nodes() if node["Node Type"] == "ModifyTable"]
+        scans = sorted(plan.scans.values(), key=lambda scan: -sum(node["Total Cost"] for node in scan.nodes))
+        tables = [*written, *(scan.table for scan in scans)]
+    if not plan or (not tables and plan.has("Foreign Scan", "Custom Scan")):
+        tables = table_names(statement.text)
+    return f"A query on {tables[0]}" if tables else "A query"
 
 
 def _is_lookup(statement: Statement) -> bool:

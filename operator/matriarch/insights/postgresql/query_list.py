@@ -20,4 +20,5 @@ async def list_queries(server: Server, store: HistoryStore, now: float, seconds:
     whole_texts = {(each.database, each.id): each.text for each in workload.statements}
     summaries = shorten_all([whole_texts[each.database, each.id] for each in stats])
     queries = (ListedQuery(**asdict(each), summary=text or None) for each, text in zip(stats, summaries, strict=True))
-    return QueryList(now, workload.window_seconds, tuple(queries), tuple(workload.notes))
+    notes = (*workload.notes, *(check.note for check in workload.skipped if check.area == "queries"))
+    return QueryList(now, workload.window_seconds, tuple(queries), notes)

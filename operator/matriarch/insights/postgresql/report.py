@@ -1,23 +1,29 @@
-"""Gather the facts of a report, and apply the rules to them. A part that cannot be checked becomes a note."""
+"""Gather the facts of a report, and apply the rules to them. A part that cannot be checked is listed as skipped."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from typing import get_args
 
-from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.insights import Finding, QueryStats, Report, SkippedCheck
+from matriarch.common.errors import MatriarchError
+from matriarch.common.insights import CheckArea, Finding, QueryStats, Report, SkippedCheck
 from matriarch.insights.history import DAY, HistoryStore
-from matriarch.insights.postgresql import advisor, index_findings
+from matriarch.insights.postgresql import index_findings
+from matriarch.insights.postgresql.advice.probes import is_significant, needs_advice
+from matriarch.insights.postgresql.advice.results import Advice
+from matriarch.insights.postgresql.advice.run import advise
 from matriarch.insights.postgresql.catalog import Catalog, read_catalog, read_standbys
 from matriarch.insights.postgresql.health import health_findings
-from matriarch.insights.postgresql.planner import Planner, open_planner
-from matriarch.insights.postgresql.query_findings import query_findings
+from matriarch.insights.postgresql.planner import Failure, Planner, open_planner
+from matriarch.insights.postgresql.plans import Plan
+from matriarch.insights.postgresql.query_findings import SLOW_MS, query_findings
+from matriarch.insights.postgresql.search_path import plan_statement
 from matriarch.insights.postgresql.server import Server
-from matriarch.insights.postgresql.statements import Statement, repair
+from matriarch.insights.postgresql.statements import Statement, keywords, name_queries
 from matriarch.insights.postgresql.statistics import MAX_DATABASES, list_databases, transaction
 from matriarch.insights.postgresql.workload import Workload, read_workload
 from matriarch.insights.redact import is_query
@@ -25,6 +31,7 @@ from matriarch.insights.redact import is_query
 PLANNING_SECONDS = 15
 MAX_QUERIES = 50
 MAX_FINDINGS_PER_KIND = 20
+_OUT_OF_TIME = Failure("the analysis ran out of time", "Ask again when the server is less busy.")
 _SEVERITIES = ("critical", "warning", "info")
 
 
@@ -33,10 +40,9 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
         workload = await read_workload(connection, server, store, now)
         databases = await list_databases(connection, server)
         standbys = await read_standbys(connection)
-    health, health_notes = await health_findings(server)
-    skipped = [note for note in health_notes if isinstance(note, SkippedCheck)]
-    health_notes = [note for note in health_notes if isinstance(note, str)]
-    analysis = _Analysis(server, time.monotonic() + PLANNING_SECONDS, [*workload.notes, *health_notes])
+    analysis = _Analysis(server, [*workload.notes], [*workload.skipped])
+    health = await analysis.check_health()
+    deadline = time.monotonic() + PLANNING_SECONDS
 
     usage = await asyncio.to_thread(store.index_usage)
     current = None if standbys is None else index_findings.current_usage(server.instance, standbys, usage, now)
@@ -46,84 +52,117 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
             f"Unused indexes are reported after {index_findings.UNUSED_SECONDS // DAY} days of history."
         )
     elif current is None:
-        analysis.notes.append("Unused indexes are reported only by a primary that has the history of all its standbys.")
+        cause = "only a primary with the history of all its standbys knows them"
+        analysis.skipped.append(SkippedCheck("indexes", "unused indexes", cause))
+    others = [one for one in usage if one.instance != server.instance] if current or standbys == [] else None
 
     busiest = dict.fromkeys([*(one.database for one in workload.statements if one.database in databases), *databases])
     if len(busiest) > MAX_DATABASES:
-        analysis.notes.append(f"Only the {MAX_DATABASES} busiest of {len(busiest)} databases were analyzed.")
+        rest, cause = f"{len(busiest) - MAX_DATABASES} databases", f"a report covers the {MAX_DATABASES} busiest"
+        analysis.skipped += [
+            SkippedCheck("queries", f"the queries of {rest}", cause),
+            SkippedCheck("indexes", f"the indexes of {rest}", cause),
+        ]
     findings: list[Finding] = []
     for database in list(busiest)[:MAX_DATABASES]:
         catalog = await analysis.read_catalog(database)
         statements = [one for one in workload.statements if one.database == database]
-        statements, advice = await analysis.plan(database, statements, catalog)
-        findings += index_findings.missing_indexes(advice)
+        statements = await analysis.plan(database, statements, deadline)
+        if catalog is None:
+            findings += query_findings(statements, [])
+            continue
+        findings += index_findings.missing_indexes(await analysis.advise(database, statements, catalog, deadline))
         findings += query_findings(statements, catalog.foreign_keys)
-        findings += index_findings.duplicate_indexes(database, catalog.indexes)
+        findings += index_findings.duplicate_indexes(database, catalog.indexes, others)
         findings += index_findings.unused_indexes(database, catalog.indexes, current, usage, now) if current else []
 
     findings = _worst_first([*health, *_limit_findings(_worst_first(findings), analysis.notes)])
     return Report(
         now, "postgresql", workload.window_seconds, tuple(findings), query_stats(workload), tuple(analysis.notes)
-    ).with_skipped(skipped)
+    ).with_skipped(analysis.skipped)
 
 
 @dataclass(slots=True)
 class _Analysis:
     server: Server
-    deadline: float
-    notes: list[str] = field(default_factory=list)
+    notes: list[str]
+    skipped: list[SkippedCheck]
 
-    async def read_catalog(self, database: str) -> Catalog:
+    async def check_health(self) -> list[Finding]:
+        try:
+            findings, notes = await health_findings(self.server)
+        except MatriarchError as error:
+            self.skipped += [SkippedCheck(area, f"the state of {area}", str(error)) for area in get_args(CheckArea)]
+            return []
+        self.notes += [note for note in notes if isinstance(note, str)]
+        self.skipped += [note for note in notes if isinstance(note, SkippedCheck)]
+        return findings
+
+    async def read_catalog(self, database: str) -> Catalog | None:
         try:
             async with transaction(self.server.connect, database) as connection:
                 return await read_catalog(connection)
         except MatriarchError as error:
-            self.notes.append(f"The indexes in {database} were not checked: {error}.")
-            return Catalog([], [])
+            self.skipped.append(SkippedCheck("indexes", "indexes", str(error), database=database))
+            return None
 
-    async def plan(
-        self, database: str, statements: list[Statement], catalog: Catalog
-    ) -> tuple[list[Statement], list[advisor.Advice]]:
-        """Return the statements with their plans, and the index advice."""
+    async def plan(self, database: str, statements: list[Statement], deadline: float) -> list[Statement]:
+        """Return the statements with their plans."""
         if not any(is_query(statement.text) for statement in statements):
-            return statements, []
+            return statements
         try:
-            async with open_planner(self.server, database, self.deadline) as planner:
-                statements = await self._explain(planner, database, statements)
-                probes = await advisor.prepare_probes(planner, statements, catalog)
-                guesses = await advisor.unverified_advice(planner, probes, catalog)
+            async with open_planner(self.server, database, deadline) as planner:
+                return await self._explain(planner, database, statements)
         except MatriarchError as error:
-            self.notes.append(f"Plans or index advice are missing for {database}: {error}.")
-            return statements, []
-        candidates = advisor.choose_candidates(probes, catalog)
-        if not candidates:
-            return statements, []
+            self.skipped.append(SkippedCheck("indexes", "plans and index advice", str(error), database=database))
+            return statements
+
+    async def advise(
+        self, database: str, statements: list[Statement], catalog: Catalog, deadline: float
+    ) -> list[Advice]:
         try:
-            async with open_planner(self.server, database, self.deadline, hypothetical=True) as planner:
-                return statements, await advisor.verified_advice(planner, probes, candidates)
+            advice, skipped = await advise(self.server, database, statements, catalog, deadline)
         except MatriarchError as error:
-            fix = (
-                " Ask the primary, or install hypopg and run CREATE EXTENSION hypopg."
-                if isinstance(error, Refused)
-                else ""
-            )
-            self.notes.append(f"Index advice for {database} is unverified and may be incomplete: {error}.{fix}")
-            return statements, guesses
+            advice, skipped = [], [SkippedCheck("indexes", "index advice", str(error), database=database)]
+        except (LookupError, ValueError, RecursionError) as error:  # An extension can add any node to a plan.
+            cause = f"a plan has an unknown form: {type(error).__name__}"
+            advice, skipped = [], [SkippedCheck("indexes", "index advice", cause, database=database)]
+        self.skipped += skipped
+        return advice
 
     async def _explain(self, planner: Planner, database: str, statements: Sequence[Statement]) -> list[Statement]:
-        planned = []
-        failures: Counter[str] = Counter()
-        for statement in statements:
-            plan = None
-            if is_query(statement.text) and not planner.out_of_time:
-                plan = await planner.explain(repair(statement.text), statement.role)
-                failures.update([] if plan else [planner.failure])
-            planned.append(replace(statement, plan=plan))
-        if planner.out_of_time:
-            self.notes.append(f"There was no time to plan all queries in {database}.")
-        for cause, count in failures.most_common():
-            self.notes.append(f"{count} of the queries in {database} could not be planned: {cause}.")
-        return planned
+        plans: dict[str, Plan] = {}
+        failures: dict[Failure, list[Statement]] = defaultdict(list)
+        for statement in (one for one in statements if is_query(one.text)):
+            result = _OUT_OF_TIME if planner.out_of_time else await plan_statement(planner, statement)
+            if isinstance(result, Plan):
+                plans[statement.id] = result
+            if failure := _blind_spot(result) if isinstance(result, Plan) else result:
+                failures[failure].append(statement)
+        for failure, failed in failures.items():
+            if costly := list(filter(_could_need_an_index, failed)):
+                check = f"index advice for {name_queries(costly)}"
+                self.skipped.append(SkippedCheck("indexes", check, failure.cause, failure.fix, database))
+            elif unplanned := [one for one in failed if one.id not in plans]:
+                self.notes.append(f"There is no plan for {name_queries(unplanned)} in {database}: {failure.cause}.")
+        return [replace(statement, plan=plans.get(statement.id)) for statement in statements]
+
+
+def _could_need_an_index(statement: Statement) -> bool:
+    is_costly = needs_advice(statement) or (is_significant(statement) and statement.day.mean_ms >= SLOW_MS)
+    return is_costly and bool(keywords(statement.text) & {"from", "where", "using"})
+
+
+def _blind_spot(plan: Plan) -> Failure | None:
+    """Return why the plan does not show the scans that the application causes."""
+    for node in plan.nodes():
+        if node["Node Type"] == "Foreign Scan" or node.get("Custom Plan Provider", "").startswith("Citus"):
+            return Failure("the tables are on other servers", "Ask for the insights of those servers.")
+        if node.get("One-Time Filter") == "false" and not plan.scans:
+            return Failure(
+                "the planning role sees no rows, as under a policy for other roles", "Connect as such a role."
+            )
+    return None
 
 
 def _worst_first(findings: Sequence[Finding]) -> list[Finding]:

@@ -167,9 +167,7 @@ async def read_snapshot(connection: Connection, server: Server, now: float) -> S
             "42501": f"Grant this role pg_monitor, and USAGE on the schema {schema}.",
             "42703": "Use PostgreSQL 14 or later, and run ALTER EXTENSION pg_stat_statements UPDATE.",
         }
-        message = (
-            f"Queries were not analyzed: {safe_error_text(error)}. {fixes.get(error.sqlstate or '', 'Try again.')}"
-        )
+        message = f"{safe_error_text(error)}. {fixes.get(error.sqlstate or '', 'Try again.')}"
         raise Refused(message, reason="NoStatementStatistics") from error
     statements = {
         (database, id_): Counters(calls, round(ms, 3), count, blocks)
@@ -187,7 +185,7 @@ async def read_texts(connection: Connection, server: Server, keys: Collection[Ke
     try:
         async with savepoint(connection):
             rows = await connection.fetch(query, server.databases, [id_ for _, id_ in keys])
-    except asyncpg.DataError:  # a text from a database with another encoding
+    except asyncpg.DataError:  # a text from a database with another encoding; the report names the cause
         return {}
     return {(database, id_): StatementText(role, text) for database, id_, role, text in rows if (database, id_) in keys}
 
@@ -221,7 +219,7 @@ async def _statements_schema(connection: Connection, server: Server) -> str:
     if schema := await extension_schema(connection, "pg_stat_statements"):
         return schema
     message = (
-        "Queries were not analyzed, because pg_stat_statements is not installed. Add it to shared_preload_libraries "
+        "pg_stat_statements is not installed. Add it to shared_preload_libraries "
         f"and run CREATE EXTENSION pg_stat_statements in the database {server.statistics_database}."
     )
     raise Refused(message, reason="NoStatementStatistics")

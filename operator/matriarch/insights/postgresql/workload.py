@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from matriarch.common.errors import Refused
+from matriarch.common.insights import SkippedCheck
 from matriarch.insights.history import (
     DAY,
     HOUR,
@@ -32,6 +33,11 @@ BASELINE_SECONDS = 7 * DAY
 MIN_HISTORY_SECONDS = 600
 STATEMENTS_PER_RANKING = 150
 
+_OTHER_ENCODINGS = """
+SELECT oid, datname FROM pg_database
+ WHERE datallowconn AND pg_encoding_to_char(encoding) <> ALL (
+           SELECT current_setting('server_encoding') EXCEPT SELECT 'SQL_ASCII') ORDER BY 2 LIMIT 5"""
+
 
 @dataclass(frozen=True, slots=True)
 class Workload:
@@ -40,6 +46,7 @@ class Workload:
     statements: list[Statement]
     """Those with the most time in the window come first."""
     notes: list[str]
+    skipped: list[SkippedCheck] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +71,10 @@ async def read_workload(
     try:
         snapshot = await read_snapshot(connection, server, now)
     except Refused as error:
-        return Workload(0, 0, [], [*notes, str(error)])
+        return Workload(0, 0, [], notes, _skip("statement statistics", str(error)))
+    skipped = []
     if not await connection.fetchval("SELECT pg_has_role('pg_read_all_stats', 'USAGE')"):
-        notes.append("Only this role's own queries were analyzed. Grant it pg_monitor to include those of other roles.")
+        skipped += _skip("other roles' queries", "this role sees only its own", "Grant it pg_monitor.")
 
     baseline, first_time = stored.baseline, stored.first_time or now
     is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < max(start, now - HOUR)
@@ -87,6 +95,8 @@ async def read_workload(
     )
     keys = dict.fromkeys(key for ranking in rankings for key in ranking[:STATEMENTS_PER_RANKING])
     texts = stored.texts | await read_texts(connection, server, keys)
+    if unknown := sum(key in snapshot.statements and key not in texts for key in keys):
+        skipped += await _skip_unknown_texts(connection, unknown)
     total_ms = sum(counters.total_ms for counters in recent.values())
     statements = []
     for key in keys:
@@ -98,7 +108,24 @@ async def read_workload(
             statements.append(statement)
         else:
             total_ms -= statement.recent.total_ms
-    return Workload(max(window, 0), total_ms, sorted(statements, key=lambda one: -one.recent.total_ms), notes)
+    return Workload(max(window, 0), total_ms, sorted(statements, key=lambda one: -one.recent.total_ms), notes, skipped)
+
+
+def _skip(what: str, cause: str, fix: str | None = None) -> list[SkippedCheck]:
+    return [
+        SkippedCheck("queries", what, cause, fix),
+        SkippedCheck("indexes", "index advice", f"it needs {what}"),
+    ]
+
+
+async def _skip_unknown_texts(connection: Connection, count: int) -> list[SkippedCheck]:
+    """`pg_stat_statements` returns no text at all if it cannot convert one of them to the reader's encoding."""
+    cause, fix = f"pg_stat_statements returned no text for {count} statements", "Ask again."
+    if suspects := await connection.fetch(_OTHER_ENCODINGS):
+        cause += f", probably because of the encoding of a statement in {', '.join(name for _, name in suspects)}"
+        resets = ", ".join(f"pg_stat_statements_reset(0, {oid}, 0)" for oid, _ in suspects)
+        fix = f"As a superuser, set pg_stat_statements.track = none for that database, and run SELECT {resets}."
+    return _skip("query texts", cause, fix)
 
 
 def _read_history(store: HistoryStore, instance: str, start: float, now: float) -> _Stored:

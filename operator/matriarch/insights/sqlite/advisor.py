@@ -27,6 +27,7 @@ _WITHOUT_PLAN = frozenset(
     | {"vacuum", "reindex", "attach", "detach", "explain"}
 )
 _CANDIDATE = "new_index"
+_EMPTY_FILTER = re.compile(r"\bwhere\s+1\s*=\s*1\s+(?=order\b|group\b)", re.IGNORECASE)  # as Prisma writes it
 
 
 class IndexColumn(NamedTuple):
@@ -145,11 +146,11 @@ def _best_index(
     """Try all single columns and pairs, then extend the best index while that helps."""
 
     def trial(columns: tuple[IndexColumn, ...]) -> tuple[_Cost, int, tuple[IndexColumn, ...]]:
-        try:
-            with _temporary_index(copy, _CANDIDATE, table, columns):
-                return _cost(_plan(copy, statement)), len(columns), columns
-        except apsw.SQLError:  # The rowid cannot be indexed.
-            return _cost(_plan(copy, statement)), 0, ()
+        # The rowid cannot be indexed.
+        with contextlib.suppress(apsw.SQLError), _temporary_index(copy, _CANDIDATE, table, columns):
+            if not _walks_and_filters(statement, plan := _plan(copy, statement)):
+                return _cost(plan), len(columns), columns
+        return _cost(_plan(copy, statement)), 0, ()
 
     def extensions(columns: tuple[IndexColumn, ...]) -> list[tuple[IndexColumn, ...]]:
         directions = (False, True) if columns and _mentions(statement, "desc") else (False,)
@@ -163,6 +164,12 @@ def _best_index(
     while 2 <= best[1] < _MAX_INDEX_COLUMNS and (longer := min([best, *map(trial, extensions(best[2]))])) != best:
         best = longer
     return best[0], best[2]
+
+
+def _walks_and_filters(statement: str, plan: Sequence[str]) -> bool:
+    """An index that supplies only the order is slower than a table scan if the matching rows come late."""
+    is_walked = any(step.startswith("SCAN ") and step.endswith(f" USING INDEX {_CANDIDATE}") for step in plan)
+    return is_walked and _mentions(_EMPTY_FILTER.sub("", statement), "where")
 
 
 @contextlib.contextmanager

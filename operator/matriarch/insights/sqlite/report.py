@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import Finding, Report
+from matriarch.common.insights import Finding, Report, SkippedCheck
 from matriarch.insights.sqlite import collectors, rules
 from matriarch.insights.sqlite.advisor import Advice, advise
 from matriarch.insights.sqlite.reader import Reader, companion, file_size
@@ -19,10 +19,11 @@ _FOREIGN_KEY_SHARE = 0.25  # of the time limit, because a report is requested of
 def build_report(reader: Reader, queries: Sequence[str]) -> Report:
     """Raises MatriarchError if the database cannot be read."""
     notes: list[str] = []
+    skipped: list[SkippedCheck] = []
     name = reader.path.name
     pages = reader.read(collectors.read_pages)
     unindexed = reader.read(collectors.read_unindexed_foreign_keys)
-    advice = _advise(reader, queries, notes)
+    advice = _advise(reader, queries, notes, skipped)
     tables = {key.table for key in unindexed}
     for each in advice:
         tables.update(each.scanned_tables, (index.table for index in each.indexes))
@@ -31,7 +32,7 @@ def build_report(reader: Reader, queries: Sequence[str]) -> Report:
     advised = {(index.table, index.columns[0].name) for each in advice for index in each.indexes}
     unindexed = [key for key in unindexed if advised.isdisjoint((key.table, name) for name in key.columns)]
     findings = [
-        *_check_foreign_keys(reader, notes),
+        *_check_foreign_keys(reader, skipped),
         *rules.large_wal(name, file_size(companion(reader.path, "-wal"))),
         *rules.free_pages(name, pages),
         *rules.plan_findings(advice, rows),
@@ -40,10 +41,10 @@ def build_report(reader: Reader, queries: Sequence[str]) -> Report:
     findings.sort(key=lambda finding: finding.severity == "info")
     if len(findings) > MAX_FINDINGS:
         notes.append(f"Only {MAX_FINDINGS} of {len(findings)} findings are shown.")
-    return Report(time.time(), "sqlite", 0.0, tuple(findings[:MAX_FINDINGS]), notes=tuple(notes))
+    return Report(time.time(), "sqlite", 0.0, tuple(findings[:MAX_FINDINGS]), notes=tuple(notes)).with_skipped(skipped)
 
 
-def _advise(reader: Reader, queries: Sequence[str], notes: list[str]) -> list[Advice]:
+def _advise(reader: Reader, queries: Sequence[str], notes: list[str], skipped: list[SkippedCheck]) -> list[Advice]:
     if not queries:
         notes.append(
             "SQLite records no statements. For index advice, use `matriarch insights --url URL --queries FILE`."
@@ -54,17 +55,20 @@ def _advise(reader: Reader, queries: Sequence[str], notes: list[str]) -> list[Ad
     advice = advise(schema, queries, lambda: reader.stop.is_set() or time.monotonic() > deadline)
     notes.append(f"Planned {sum(bool(each.plan) for each in advice)} of {len(queries)} statements.")
     if len(advice) < len(queries):
-        notes.append(f"The time limit was reached after statement {len(advice)}.")
+        skipped.append(
+            SkippedCheck("indexes", f"the statements after number {len(advice)}", "the time limit was reached")
+        )
     return advice
 
 
-def _check_foreign_keys(reader: Reader, notes: list[str]) -> list[Finding]:
+def _check_foreign_keys(reader: Reader, skipped: list[SkippedCheck]) -> list[Finding]:
     hurried = replace(reader, time_limit=reader.time_limit * _FOREIGN_KEY_SHARE)
     try:
         violations, unchecked = hurried.read(collectors.read_violations, is_bad=lambda result: bool(result[0]))
     except Unavailable as error:
-        notes.append(f"Not checked: foreign keys. {error}")
+        skipped.append(SkippedCheck("resources", "foreign keys", str(error)))
         return []
     if unchecked:
-        notes.append(f"Not checked: the foreign keys of {', '.join(unchecked[:20])}, which have no usable parent key.")
+        check = f"the foreign keys of {', '.join(unchecked[:20])}"
+        skipped.append(SkippedCheck("resources", check, "they have no usable parent key"))
     return list(rules.foreign_key_violations(violations))

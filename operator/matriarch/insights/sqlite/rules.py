@@ -106,6 +106,7 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
                 sql=_create_index(index.table, index.columns),
                 query=query,
                 plan=f"before: {'; '.join(each.plan)}\nafter:  {'; '.join(each.plan_after)}",
+                basis="estimated",
             )
         for table in each.scanned_tables:
             yield Finding(

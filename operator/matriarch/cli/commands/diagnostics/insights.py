@@ -46,6 +46,6 @@ def insights(
     if as_json:
         out.show_document(to_document(report))
     else:
-        out.show_text(out.format_report(report), report.notes)
+        out.show_text(out.format_report(report), report.remarks)
     if any(finding.severity != "info" for finding in report.findings):
         raise SystemExit(terminal.Exit.DEGRADED)
