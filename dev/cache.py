@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import shutil
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from dev.host import CACHE, lock, say
+from dev.host import CACHE, lock, run, say
 
 
 def fingerprint(*inputs: Path | str) -> str:
@@ -35,3 +36,14 @@ def cached_folder(name: str, key: str, build: Callable[[Path], None]) -> Path:
             build(folder)
             complete.touch()
     return folder
+
+
+def cached_environment(name: str, requirements: Path) -> Path:
+    """Return the `bin` folder of a Python environment with these locked requirements."""
+
+    def build(folder: Path) -> None:
+        run(sys.executable, "-m", "venv", "--without-pip", folder)
+        pip = [sys.executable, "-m", "pip", "--python", folder / "bin" / "python", "--disable-pip-version-check"]
+        run(*pip, "install", "--quiet", "--no-compile", "--require-hashes", "--no-deps", "-r", requirements)
+
+    return cached_folder(name, fingerprint(requirements, sys.version, sys.base_prefix), build) / "bin"

@@ -13,13 +13,12 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import sys
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from dev.applications.urls import sqlite_file
-from dev.cache import cached_folder, fingerprint
+from dev.cache import cached_environment, cached_folder, fingerprint
 from dev.host import PROJECT, run
 
 SITE = Path(__file__).with_name("wagtail_site")
@@ -101,14 +100,11 @@ class Wagtail:
             "PYTHONPATH": str(SITE),
             "PYTHONDONTWRITEBYTECODE": "",
         }
-        return run(_ensure_python(), "-m", "django", *arguments, env=environment, cwd=SITE)
-
-
-def _ensure_python() -> Path:
-    def build(folder: Path) -> None:
-        run(sys.executable, "-m", "venv", "--without-pip", folder)
-        pip = [sys.executable, "-m", "pip", "--python", folder / "bin" / "python", "--disable-pip-version-check"]
-        run(*pip, "install", "--quiet", "--no-compile", "--require-hashes", "--no-deps", "-r", REQUIREMENTS)
-
-    key = fingerprint(REQUIREMENTS, sys.version, sys.base_prefix)
-    return cached_folder("applications/wagtail", key, build) / "bin" / "python"
+        return run(
+            cached_environment("applications/wagtail", REQUIREMENTS) / "python",
+            "-m",
+            "django",
+            *arguments,
+            env=environment,
+            cwd=SITE,
+        )
