@@ -42,6 +42,7 @@ PUBLISHED = {
     "backups": "dark",
     "activity": "light",
 }
+HEIGHTS = {"overview": 1360, "findings": 1120}
 
 # Each statement has a weight, and takes the ID of a user or of a project.
 WORKLOAD = (
@@ -154,7 +155,7 @@ async def capture(page: Page, name: str, output: Path) -> None:
     await expect(page.locator(".skeleton")).to_have_count(0, timeout=30_000)
     await expect(page.locator(".liveness")).to_have_text("Live", timeout=60_000)
     await page.mouse.move(0, 0)
-    await page.set_viewport_size({"width": 1440, "height": 1120 if name in ("overview", "findings") else 800})
+    await page.set_viewport_size({"width": 1440, "height": HEIGHTS.get(name, 800)})
     await page.emulate_media(color_scheme="dark" if PUBLISHED.get(name) == "dark" else "light")
     await page.screenshot(path=output / f"dashboard-{name}.png")
     say(f"saved dashboard-{name}.png")

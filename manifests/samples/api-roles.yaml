@@ -39,9 +39,9 @@ rules:
     resources: [pods/proxy]
     verbs: [get]
 ---
-# In addition to database-viewer: backs up, restores, promotes and synchronizes. Creating Restores and patching clusters
-# let a user replace data, and run any image with any Secret in the namespace. Bind this Role only to accounts that you
-# would give the `edit` role.
+# In addition to database-viewer: backs up, restores, promotes, synchronizes and cancels statements. Creating Restores
+# and patching clusters let a user replace data, and run any image with any Secret in the namespace. Bind this Role only
+# to accounts that you would give the `edit` role.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

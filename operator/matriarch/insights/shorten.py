@@ -31,12 +31,13 @@ def shorten_all(statements: Sequence[str], width: int = WIDTH) -> list[str]:
     """Return a text of at most `width` characters for each statement. Texts that would be equal show a difference."""
     plain = {statement: _without_qualifiers(statement) for statement in set(statements)}
     groups: dict[str, list[str]] = defaultdict(list)
-    for text in set(plain.values()):
+    for text in sorted(set(plain.values())):
         groups[_fit(_without_lists(text), width)].append(text)
     short = {}
     for summary, texts in groups.items():
-        for text in texts:
-            short[text] = summary if len(texts) == 1 else _with_difference(summary, text, texts, width)
+        for index, text in enumerate(texts):
+            nearest = texts[max(0, index - 3) : index + 4]
+            short[text] = summary if len(texts) == 1 else _with_difference(summary, text, nearest, width)
     return [short[plain[statement]] for statement in statements]
 
 
@@ -68,7 +69,7 @@ def _fit(text: str, width: int) -> str:
 
 
 def _with_difference(summary: str, text: str, group: Sequence[str], width: int) -> str:
-    """Append the places at which `text` parts from the other texts of its group."""
+    """Append the places at which `text` parts from the similar texts in `group`."""
     if len(text) <= width:
         return text
     places = {len(os.path.commonprefix([text, other])) for other in group if other != text}  # noqa: RUF071 - no paths

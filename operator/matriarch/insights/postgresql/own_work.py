@@ -28,7 +28,9 @@ _MONITORING = re.compile(
         largeobject|opclass|operator|opfamily|options_to|partitioned|publication|rewrite|subscription|tablespace|
         transform|ts_))
       | \bpg_(?:is_in_recovery|has_role|database_size|export_snapshot|control_system|get_\w+def)\b | hypopg
-      | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting|current_schemas)\(
+      | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting|current_schemas?|has_\w+_privilege|to_reg\w+)\(
+      | ^SELECT\ pg_catalog\.(?!pg_sleep|pg_advisory|nextval)(?!.*\bfrom\b)
+      | ^SELECT\ .*\bfrom\ (?:\S+\.)?"?_(?:prisma|matriarch)_migrations\b
       | ^DO\ LANGUAGE\ "plpgsql"\ """,
     re.IGNORECASE | re.VERBOSE,
 )

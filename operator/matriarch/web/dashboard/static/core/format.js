@@ -70,7 +70,7 @@ const UNITS = { Bytes: bytes, Ms: milliseconds, Seconds: seconds, Percent: (valu
 /** Return the label and text of a value whose key ends in its unit, such as `sizeBytes`. */
 export function measurement(key, value) {
   if (typeof value === "boolean") return [words(key), value ? "Yes" : "No"];
-  if (typeof value !== "number") return [words(key), value ?? UNKNOWN];
+  if (typeof value !== "number") return [words(key), value || UNKNOWN];
   const unit = Object.keys(UNITS).find((suffix) => key.endsWith(suffix));
   if (unit) return [words(key.slice(0, -unit.length)), UNITS[unit](value)];
   return [words(key), /(^p?id|Id|Pid)$/.test(key) ? String(value) : number(value)];

@@ -17,6 +17,7 @@ const VACUUM_STATES = {
 
 const numeric = (field, title, show) => ({ field, title, class: "numeric", cell: (row) => show(row[field]) });
 const ago = (seconds) => (seconds == null ? format.UNKNOWN : format.relativeTime(Date.now() - 1000 * seconds));
+const vacuumBadge = (state) => (state in VACUUM_STATES ? badge(...VACUUM_STATES[state]) : format.UNKNOWN);
 const name = (text, detail, ...badges) => [h("p.relation", h("strong", text), " ", badges), h("p.muted", detail)];
 
 // A column is shown if the engine reports its field.
@@ -28,14 +29,15 @@ const COLUMNS = {
       class: "wide",
       cell: (row) => name(row.table, row.database, row.locked && badge("warning", "Locked")),
     },
-    { field: "sizeBytes", title: "Size", class: "numeric", cell: (row) => format.bytes(row.locked ? null : row.sizeBytes) },
+    { ...numeric("sizeBytes", "Size"), cell: (row) => format.bytes(row.locked ? null : row.sizeBytes) },
     numeric("indexBytes", "Indexes", format.bytes),
     numeric("rows", "Rows", format.number),
     numeric("estimatedRows", "Est. rows", format.compact),
     numeric("deadRows", "Dead rows", format.compact),
+    numeric("sequentialScans", "Seq. scans", format.compact),
     numeric("sinceVacuumSeconds", "Vacuumed", ago),
     numeric("sinceAnalyzeSeconds", "Analyzed", ago),
-    numeric("vacuum", "Autovacuum", (state) => (state in VACUUM_STATES ? badge(...VACUUM_STATES[state]) : format.UNKNOWN)),
+    numeric("vacuum", "Autovacuum", vacuumBadge),
   ],
   indexes: [
     {
