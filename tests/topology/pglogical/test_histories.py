@@ -68,7 +68,8 @@ async def test_a_history_runs_first_and_one_edit_opens_its_tables(servers: Serve
 async def test_later_migrations_give_all_writers_the_first_writers_values(servers: Servers) -> None:
     scripts = [
         EVENTS,
-        """CREATE TABLE child (id int PRIMARY KEY, event int REFERENCES events ON DELETE CASCADE) PARTITION BY HASH (id);
+        """CREATE TABLE child (id int PRIMARY KEY, event int REFERENCES events ON DELETE CASCADE)
+               PARTITION BY HASH (id);
            CREATE TABLE "child's" PARTITION OF child FOR VALUES WITH (MODULUS 1, REMAINDER 0);
            INSERT INTO events (token) VALUES ('seed'); INSERT INTO child VALUES (1, 1);
            ALTER TABLE "child's" ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""",

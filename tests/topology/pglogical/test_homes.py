@@ -59,7 +59,13 @@ async def test_homes_move_under_load_without_losing_an_update(servers: Servers) 
 
     old_snapshot = await servers.client("w2")
     await old_snapshot.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE account")
+    open_write = await servers.client("w2")
+    await open_write.execute("BEGIN; UPDATE stock SET n = 0")
     set_homes(servers, "w1", "w1")
+    for _ in range(2):
+        outcome = await servers.reconcile()
+        assert (outcome.problems[0].reason, outcome.home_writer) == ("HomeMoveWaiting", "w2")
+    await open_write.close()
     await servers.settle()
     with pytest.raises(asyncpg.SerializationError):
         await old_snapshot.execute(ADD)

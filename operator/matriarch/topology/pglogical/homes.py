@@ -19,7 +19,7 @@ from matriarch.common.sessions import Connection
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import next_settings
 from matriarch.topology.pglogical.facts import DEPLOY_LOCK, read_settings
-from matriarch.topology.pglogical.pause import SQL_ERRORS, drain, stop_writes
+from matriarch.topology.pglogical.pause import SQL_ERRORS, WRITE_LOCK, drain, stop_writes
 from matriarch.topology.pglogical.table_rules import TableSettings
 
 _TABLES = """
@@ -27,6 +27,10 @@ SELECT t.id::text, t.replicable, t.new_identity, num_nonnulls(t.home, t.problem)
        t.kind = 'r' AND t.problem IS NULL AND (h.held IS TRUE OR t.home IS DISTINCT FROM h.home) AS moves
   FROM matriarch.judge_tables($1, $2) t LEFT JOIN matriarch.homes h USING (id)
  WHERE t.kind = 'p' OR t.id IN (SELECT set_reloid FROM pglogical.replication_set_table)
+"""
+_LONG_WRITE = """
+SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid)
+ WHERE locktype = 'advisory' AND (classid, objid) = (0, $1) AND xact_start < now() - make_interval(secs => $2)
 """
 _SAVE = "SELECT matriarch.save_settings($1, $2)"
 # Clients queue behind a lock request. Autovacuum gives way after the deadlock timeout.
@@ -78,6 +82,8 @@ async def apply_settings(sessions: Mapping[str, Connection], settings: TableSett
             await session.execute(_SAVE, *settings.arguments)
         return
     for name, session in sessions.items():
+        if pid := await session.fetchval(_LONG_WRITE, WRITE_LOCK, timeout):  # Every attempt would stall all writes.
+            raise Unavailable(f"Process {pid} on writer {name} has an open transaction.", reason="WritesNotStopped")
         if busy := await update_triggers(session, settings, timeout=timeout):
             raise Unavailable(f"A transaction on writer {name} locks table {busy}.", reason="WritesNotStopped")
     await drain(sessions, timeout=timeout)  # While a link is down, the old homes keep working.

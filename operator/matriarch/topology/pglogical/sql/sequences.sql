@@ -109,8 +109,10 @@ BEGIN
         draws := floor((NEW.used - s.value) / s.step) + (NOT s.called)::int;
         IF draws > 10000 OR draws > 0 AND NEW.used + 10000.0 * s.step NOT BETWEEN s.seqmin AND s.seqmax THEN
             PERFORM matriarch.place_sequence(s.seqrelid, NEW.used, true);
-        ELSE
-            PERFORM nextval(s.seqrelid) FROM generate_series(1, draws);
+        ELSIF draws > 0 THEN
+            LOOP
+                EXIT WHEN (nextval(s.seqrelid) + s.step - NEW.used) * s.direction > 0;
+            END LOOP;
         END IF;
     END LOOP;
     RETURN NEW;
@@ -127,7 +129,7 @@ DECLARE
     definition pg_sequence := (SELECT q FROM pg_sequence q WHERE seqrelid = target);
     wraps_to bigint := CASE s.direction WHEN 1 THEN definition.seqmin ELSE definition.seqmax END;
     own_bound numeric := matriarch.own_value(wraps_to, s.direction);
-    wraps_wrongly boolean := definition.seqcycle AND wraps_to <> own_bound;
+    wraps_wrongly boolean := definition.seqcycle AND own_bound > definition.seqmin AND own_bound < definition.seqmax;
 BEGIN
     IF own_bound IS NULL THEN
         RETURN;
