@@ -4,21 +4,14 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
+import pytest_asyncio
 
 from dev import rootfs
-from matriarch.topology.citus.engine import node_conninfo
-from tests.postgres import pgbox
 from tests.topology.citus.bank import citus_image
-from tests.topology.servers import HOST, Servers
-
-
-class CitusServers(Servers):
-    async def add(self, name: str, *, standby: bool = False, **settings: Any) -> pgbox.Member:
-        local = {"citus.node_conninfo": node_conninfo(self.ca_file), "citus.local_hostname": HOST}
-        return await super().add(name, standby=standby, parameters=local, **settings)
+from tests.topology.citus.cluster import CitusServers
+from tests.topology.servers import Servers
 
 
 @pytest.fixture(scope="session")
@@ -33,6 +26,27 @@ async def servers(citus_root: Path, pg_template: Path) -> AsyncIterator[Servers]
         yield made
     finally:
         await made.close()
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shared_servers(citus_root: Path, pg_template: Path) -> AsyncIterator[CitusServers]:
+    made = CitusServers(citus_root, pg_template)
+    try:
+        await made.start("citus", "co", "s1", "s2", buckets=2)
+        await made.settle()
+        yield made
+    finally:
+        await made.close()
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def empty(shared_servers: CitusServers) -> CitusServers:
+    """The module's cluster with two shards, without tables."""
+    await shared_servers.run("CREATE TYPE anchor AS ENUM ()")  # Citus drops only a schema that it has used.
+    await shared_servers.run("DROP SCHEMA IF EXISTS public, other CASCADE; CREATE SCHEMA public")
+    shared_servers.declare()
+    await shared_servers.settle()
+    return shared_servers
 
 
 @pytest.fixture

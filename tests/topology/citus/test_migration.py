@@ -10,7 +10,7 @@ import asyncpg
 import pytest
 
 from dev.host import PROJECT
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed, DeployResult, deploy
 from matriarch.migrations.source import read_migrations
@@ -65,13 +65,15 @@ async def test_codepal(servers: Servers, tmp_path: Path) -> None:
     with pytest.raises(Unavailable):
         await migrate()
     await servers.settle()
-    await assert_refused()
-    assert await servers.value("co", """SELECT to_regclass('"Project"')""") is None
+    with pytest.raises(Refused):
+        await migrate()
+    assert await servers.value("co", SHARDED) is None
 
+    await servers.sql("co", "SELECT create_reference_table('_prisma_migrations')", as_owner=True)
     await servers.add("s2")  # It joins while there are only reference tables.
-    await servers.settle()
+    await servers.reconcile_until(lambda outcome: outcome.members["s2"].state == "Active")
     servers.topology = replace(servers.topology, tables=TABLES)
-    assert len((await migrate()).applied) == 1
+    assert (await migrate()).applied == ()
     assert sorted(await servers.value("co", SHARDED)) == ['"Project"', '"ProjectFile"', '"ProjectMember"']
     for statement in ROWS.split(";"):
         await servers.sql("co", statement, as_owner=True)

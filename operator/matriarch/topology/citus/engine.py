@@ -12,6 +12,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Role, Topology
+from matriarch.topology import stalls
 from matriarch.topology.citus import rebalance, roles
 from matriarch.topology.citus.nodes import (
     Node,
@@ -23,12 +24,15 @@ from matriarch.topology.citus.nodes import (
     shards_of,
     update_addresses,
 )
-from matriarch.topology.citus.tables import distribute_new_tables
-from matriarch.topology.engine import Journal, Members, MemberState, Operation, Outcome, Problem
+from matriarch.topology.citus.rebalance import REBALANCE
+from matriarch.topology.citus.reference_copies import repair_copies
+from matriarch.topology.citus.tables import TRANSIENT_ERRORS, distribute_new_tables
+from matriarch.topology.engine import Journal, Members, MemberState, Outcome, Problem
+from matriarch.topology.missing_tables import read_missing_tables
 
-REBALANCE = Operation("rebalance")
 RECOVER_AFTER = 1.0  # seconds; a two-phase commit normally takes milliseconds
 REPORT_AFTER = 60.0
+REPAIR_TIMEOUT = 40.0
 
 _DEFAULT_CA_FILE = Topology(engine="citus", database="", owner="", members=()).ca_file
 
@@ -41,6 +45,11 @@ _INSTALL = """
     ALTER EXTENSION citus DROP VIEW public.citus_schemas;
     ALTER TABLE pg_dist_authinfo ENABLE ROW LEVEL SECURITY
 """
+# Prisma casts every enum to and from text, and Citus accepts only immutable functions in RETURNING and ON CONFLICT.
+# These casts give the same result on every shard. They stay STABLE there, so no index on a shard can depend on them.
+_ALLOW_ENUM_CASTS = """
+    UPDATE pg_proc SET provolatile = 'i' WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'
+"""
 
 
 def parameters(role: Role) -> Mapping[str, str]:
@@ -48,6 +57,9 @@ def parameters(role: Role) -> Mapping[str, str]:
         "shared_preload_libraries": "citus",
         # The coordinator opens up to its own max_connections to each shard, and shards connect to each other.
         **({"max_connections": "200"} if role == "shard" else {}),
+        # One connection to each shard. With more, a transaction that has queried several buckets cannot change a
+        # reference table that they refer to, which an ORM's nested writes do all the time.
+        **({"citus.multi_shard_modify_mode": "sequential"} if role == "coordinator" else {}),
         "max_prepared_transactions": "400",
         "max_worker_processes": "16",
         "citus.node_conninfo": node_conninfo(_DEFAULT_CA_FILE),
@@ -72,30 +84,31 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
         problem = Problem("MemberUnreachable", str(error))
     except asyncpg.PostgresError as error:
         problem = Problem("StepFailed", f"A step failed and is retried: {safe_error_text(error)}.")
-    return Outcome(members={}, problems=(problem,), requeue=2.0)
+    return Outcome(members={}, problems=(problem, *stalls.problems(journal)), requeue=2.0)
 
 
 async def _reconcile(coordinator: Connection, members: Members, journal: Journal) -> Outcome:
     topology, shards = members.topology, shards_of(members.topology)
     await _install(coordinator, topology.members[0])
+    await coordinator.execute(_ALLOW_ENUM_CASTS)
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
     await update_addresses(coordinator, topology, nodes)
     problems += await _recover(coordinator, members, nodes, facts)
-    step = rebalance.Step()
-    changing = journal.operation == REBALANCE or any((shard.name in nodes) == shard.leaving for shard in shards)
-    if changing and await journal.begin(REBALANCE):
-        step = await rebalance.advance(coordinator, shards, nodes, facts)
-        problems += filter(None, [step.problem])
-        if step.finished:
-            await journal.end()
-    elif nodes and journal.operation is None and not problems:
+    was_idle = journal.operation is None
+    step = await rebalance.reconcile(coordinator, journal, shards, nodes, facts)
+    problems += filter(None, [step.problem])
+    if nodes and was_idle and journal.operation is None and not problems and not topology.converting:
         problems += filter(None, [await distribute_new_tables(coordinator, members, journal)])
+    problems += stalls.problems(journal)
     return Outcome(
         members=member_states(topology, nodes, rebalancing=journal.operation == REBALANCE),
         progress=step.progress,
         problems=tuple(sorted(problems, key=lambda problem: not problem.needs_user)),
-        requeue=1.0 if journal.operation == REBALANCE or any(not p.needs_user for p in problems) else 5.0,
+        warnings=() if topology.converting else await read_missing_tables(coordinator, topology.tables),
+        requeue=1.0
+        if journal.operation == REBALANCE or step.progress or any(not p.needs_user for p in problems)
+        else 5.0,
     )
 
 
@@ -168,6 +181,25 @@ async def _recover(
             )
             problems.append(Problem("PreparedTransactionStuck", message, needs_user=True))
     return problems
+
+
+async def repair_restored_shard(members: Members, shard: str) -> None:
+    """Finish the prepared transactions of a shard that was restored alone, and update its reference tables."""
+    try:
+        async with asyncio.timeout(REPAIR_TIMEOUT), members.connect(members.topology.members[0]) as coordinator:
+            await require_registered(coordinator, members.topology)
+            await coordinator.execute("SELECT recover_prepared_transactions()")
+            await repair_copies(coordinator, members, members.topology.member(shard))
+    except TRANSIENT_ERRORS as error:
+        message = f"Comparing the reference tables waits for a lock or a shard: {safe_error_text(error)}."
+        raise Unavailable(message, reason="ClusterUnavailable") from error
+    except (TimeoutError, asyncpg.PostgresError) as error:
+        cause = f"it took over {REPAIR_TIMEOUT:g} s" if isinstance(error, TimeoutError) else safe_error_text(error)
+        raise Refused(
+            f"Shard {shard} is restored, but its reference tables may lack the last commits. Updating them failed: "
+            f"{cause}. Compare them with `run_command_on_placements`, or restore the whole cluster.",
+            reason="ShardMismatch",
+        ) from error
 
 
 async def create_restore_point(members: Members, name: str) -> None:

@@ -1,13 +1,14 @@
 """Run migrations on a Citus cluster.
 
-Citus passes DDL on to the shards in the same transaction. This driver adds what files for a single server lack: it
-distributes new tables before the step commits, and adapts foreign keys. A step that Citus cannot support is rolled back
-and stays pending.
+Citus passes DDL on to the shards in the same transaction. A step that it cannot support is rolled back and stays
+pending. New tables stay on the coordinator, where all of PostgreSQL works, and only their final form is judged and
+distributed. A foreign key to or from a distributed table brings that forward, because only the shards can enforce it.
 """
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 
@@ -20,11 +21,23 @@ from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postg
 from matriarch.migrations.guards.postgresql import ShardedStepGuard
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import Step, block_code
+from matriarch.topology.citus.catalog import read_relations
+from matriarch.topology.citus.defaults import equal_copies
 from matriarch.topology.citus.nodes import require_registered
+from matriarch.topology.citus.rules import foreign_key_obstacles, refusal
 from matriarch.topology.citus.schema import ForeignKey, Name, adapt_foreign_key, sharded_tables
-from matriarch.topology.citus.tables import COPY_REFERENCE_TABLES, SEQUENTIAL, distribute, read_relations
+from matriarch.topology.citus.tables import (
+    COPY_REFERENCE_TABLES,
+    SEQUENTIAL,
+    Distribution,
+    distribute,
+    is_deploying,
+    read_distribution,
+    set_deploying,
+)
 from matriarch.topology.engine import Members
 
 _ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED})"
@@ -40,6 +53,8 @@ _DROP_CONSTRAINT = re.compile(r"\bDROP\s+CONSTRAINT\s+(?!\s|IF\s)", re.IGNORECAS
 _RESOLVE = """
     SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)
 """
+_ANY_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition)"
+_IS_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass($1))"
 
 _ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, OSError)
 _REASONS = {
@@ -49,6 +64,8 @@ _REASONS = {
     "0A000": MigrationReason.DATABASE_REFUSED,  # feature_not_supported
     "XX000": MigrationReason.DATABASE_REFUSED,  # Many of Citus's refusals have no code of their own.
 }
+
+log = logging.getLogger(__name__)
 
 
 @contextlib.asynccontextmanager
@@ -64,17 +81,39 @@ class CitusDatabase(PostgresDatabase):
     def __init__(self, plain: PostgresDatabase, members: Members) -> None:
         super().__init__(plain._session, plain.schema, plain.description)  # noqa: SLF001
         self._members = members
+        self._last_migration = ""
+        self._is_first_deploy = False  # No table is distributed yet.
 
-    async def create_history(self, table: str) -> None:
-        """Prepare for changes. This is the first call that may write."""
+    async def start_deploy(self, pending: Sequence[MigrationFile]) -> None:
+        self._last_migration = pending[-1].name if pending else ""
         async with self._members.connect(self._members.topology.members[0]) as coordinator:
             try:
                 await coordinator.execute("SET statement_timeout = '1h'")
                 await coordinator.execute(COPY_REFERENCE_TABLES)
+                await set_deploying(coordinator, deploying=True)
+                self._is_first_deploy = not await coordinator.fetchval(_ANY_DISTRIBUTED)
             except asyncpg.PostgresError as error:
                 message = f"Cannot copy the reference tables to a new shard: {safe_error_text(error)}. Try again."
                 raise Unavailable(message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
-        await super().create_history(table)
+
+    async def finish_deploy(self) -> None:
+        await self.reset_session()
+        try:
+            await self._session.execute(f"{self._begin}; {SEQUENTIAL}")
+            await self._distribute(await read_distribution(self._session, self._members.topology, scan=True))
+            await self._session.execute("COMMIT")
+        except (*_ERRORS, Refused) as error:
+            failure = await self._abort(_step_error(error, None))
+            message = f"The migrations are applied, but their tables are not distributed. {failure.message}"
+            if failure.reason == MigrationReason.DATABASE_REFUSED:
+                raise Refused(message, reason=failure.reason) from error
+            raise Unavailable(f"{message}. Deploy again.", reason=failure.reason) from error
+        async with self._members.connect(self._members.topology.members[0]) as coordinator:
+            await set_deploying(coordinator, deploying=False)
+
+    async def is_deploy_unfinished(self) -> bool:
+        async with self._members.connect(self._members.topology.members[0]) as coordinator:
+            return await is_deploying(coordinator)
 
     async def run_step(
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
@@ -87,10 +126,11 @@ class CitusDatabase(PostgresDatabase):
                 for statement in step.statements:
                     line = statement.line
                     if text := await self._adapt(statement):
-                        async with guard.around([statement]):
+                        async with guard.around([statement]), equal_copies(self._session, statement):
                             await self._session.execute(text)
                 line = None
-                await self._distribute()
+                row = make_row()
+                await self._judge_step(is_last=row.migration_name == self._last_migration and bool(row.finished_at))
                 await guard.finish()
                 step = Step(())  # The base class adds the history row to this transaction, and commits it.
             else:
@@ -99,13 +139,41 @@ class CitusDatabase(PostgresDatabase):
             raise await self._abort(_step_error(error, line)) from error
         return await super().run_step(step, table, make_row, observe_locks=observe_locks)
 
+    async def _run_outside_transaction(self, statement: Statement) -> None:
+        try:
+            async with equal_copies(self._session, statement):
+                await super()._run_outside_transaction(statement)
+        except Refused as error:
+            raise _step_error(error, statement.line) from error
+
+    async def _judge_step(self, *, is_last: bool) -> None:
+        """On a cluster that is in use, an unacceptable result is refused while its last step can be rolled back."""
+        if self._is_first_deploy:
+            return
+        if is_last and (obstacles := (await read_distribution(self._session, self._members.topology)).obstacles):
+            raise refusal(obstacles)
+        await self._distribute_linked((), required=False)
+
+    async def _distribute_linked(self, new_links: Sequence[tuple[Name, Name]], *, required: bool) -> None:
+        plan = await read_distribution(self._session, self._members.topology, scan=True, only_linked=new_links)
+        if required or not plan.obstacles:
+            await self._distribute(plan)
+
     async def _adapt(self, statement: Statement) -> str | None:
         """Prepare for a statement, and return the text to run. None leaves out a foreign key that is not enforced."""
-        if statement.match(r"ALTER TABLE .*\bREFERENCES\b"):
-            await self._distribute()  # A distributed table cannot reference a local one.
-        unenforced = await self._allow_unenforced_keys(statement)
+        session, topology = self._session, self._members.topology
+        code = block_code(statement) if statement.match(r"DO\b") else statement.code
+        for altered in re.finditer(rf"(?i){_ALTER_TABLE}[^;]*\bREFERENCES\b[^;]*", code):
+            targets = re.findall(rf"(?i)\bREFERENCES ({QUALIFIED})", altered[0])
+            distributed = [await session.fetchval(_IS_DISTRIBUTED, name) for name in (altered["table"], *targets)]
+            if not self._is_first_deploy or any(distributed):
+                links = [(await self._resolve(altered["table"]), await self._resolve(name)) for name in targets]
+                # A distributed table cannot reference a local one.
+                await self._distribute_linked(links, required=distributed[0] and not all(distributed))
+        await self._allow_unenforced_keys(statement)
         if found := statement.match(_FOREIGN_KEY):
-            topology = self._members.topology
+            if not await session.fetchval(_IS_DISTRIBUTED, found["table"]):
+                return statement.text
             key = ForeignKey(
                 name=found["name"] or f"({found['columns']})",
                 table=await self._resolve(found["table"]),
@@ -114,29 +182,33 @@ class CitusDatabase(PostgresDatabase):
                 target_columns=parse_name(found["target_columns"] or "", "postgresql"),
                 definition=statement.text,
             )
-            return adapt_foreign_key(key, sharded_tables(topology, await read_relations(self._session, topology)))
+            relations = await read_relations(session, topology)
+            sharded = sharded_tables(topology, relations)
+            if obstacles := list(foreign_key_obstacles(key, sharded, {r.name: r for r in relations})):
+                raise refusal([*obstacles, *(await read_distribution(session, topology)).obstacles])
+            return adapt_foreign_key(key, sharded)
+        unenforced = any(table.unenforced for table in topology.tables)
         if unenforced and statement.match(rf"{_ALTER_TABLE} DROP CONSTRAINT\b"):  # It may have been left out.
             return _DROP_CONSTRAINT.sub("DROP CONSTRAINT IF EXISTS ", statement.text, count=1)
         return statement.text
 
-    async def _allow_unenforced_keys(self, statement: Statement) -> bool:
+    async def _allow_unenforced_keys(self, statement: Statement) -> None:
         """Let Citus accept a unique key without the shard key, if the statement's table is `unenforced`."""
         found = statement.match(_ALTER_TABLE) or statement.match(_UNIQUE_INDEX)
         if found is None:
-            return False
+            return
         name = await self._resolve(found["table"])
         allowed = any(t.unenforced and (t.schema, t.name) == name for t in self._members.topology.tables)
         await self._session.execute(f"SET citus.allow_unsafe_constraints = {allowed}")
-        return allowed
 
     async def _resolve(self, name: str) -> Name:
         """Find a table as the migration's search path does. The statement itself reports a missing one."""
         row = await self._session.fetchrow(_RESOLVE, name)
         return (row[0], row[1]) if row else ("", name)
 
-    async def _distribute(self) -> None:
+    async def _distribute(self, plan: Distribution) -> None:
         try:
-            await distribute(self._session, self._members.topology)
+            await distribute(self._session, plan, log.info)
         except asyncpg.PostgresError as error:
             if _step_error(error, None).reason != MigrationReason.FAILED:
                 raise

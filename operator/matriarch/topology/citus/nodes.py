@@ -24,7 +24,13 @@ _NODES = """
     FROM pg_dist_node n WHERE groupid <> 0 AND noderole = 'primary' ORDER BY nodeid
 """
 _SHARD = """
-    SELECT (SELECT groupid FROM pg_dist_local_group), extract(epoch FROM now() - min(prepared))::float8
+    SELECT (SELECT groupid FROM pg_dist_local_group), extract(epoch FROM now() - min(prepared))::float8,
+           (SELECT coalesce(max(apply_error_count + sync_error_count), 0) FROM pg_stat_subscription_stats
+            WHERE starts_with(subname, 'citus_shard_move_')),
+           (SELECT coalesce(extract(epoch FROM now() - min(waitstart)), 0)::float8
+            FROM pg_locks JOIN pg_stat_activity USING (pid)
+            WHERE application_name ~* '^citus(_rebalancer|_shard_move_| background task)'
+               OR backend_type = 'walsender' AND query LIKE '%citus_shard_move_%')
     FROM pg_prepared_xacts WHERE database = current_database()
 """
 
@@ -45,6 +51,8 @@ class Node:
 class ShardFacts:
     group: int  # 0 until the shard is registered for the first time
     oldest_prepared_seconds: float | None = None
+    move_errors: int = 0  # how often applying the changes of a moving bucket has failed
+    move_wait_seconds: float = 0.0  # how long a move has waited for a lock or an open transaction
 
 
 async def read_nodes(coordinator: Connection) -> list[Node]:

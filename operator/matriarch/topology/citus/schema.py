@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
-from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.postgres.sql import literal, quote
-
-NOT_SHARDABLE = "TableNotShardable"
 
 Name: TypeAlias = tuple[str, str]  # schema and table
 
@@ -25,10 +22,13 @@ class Relation:
     name: Name
     kind: Literal["local", "reference", "sharded"] = "local"
     key: str | None = None
-    columns: tuple[str, ...] = ()
+    columns: Mapping[str, str] = field(default_factory=dict)  # with their types
+    unhashable: tuple[str, ...] = ()  # the columns that cannot be a shard key
     unique_keys: tuple[tuple[str, ...], ...] = ()  # including exclusion constraints
     serials: tuple[tuple[str, str], ...] = ()  # the type and the sequence of each serial column
     can_be_reference: bool = True  # false with partitions or inheritance, or if another role owns it
+    can_be_sharded: bool = True  # the same, but one level of partitions is allowed
+    unsupported: tuple[str, ...] = ()  # its objects that Citus refuses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,12 +39,7 @@ class ForeignKey:
     target: Name
     target_columns: tuple[str, ...]  # empty for the target's primary key
     definition: str
-
-
-@dataclass(frozen=True, slots=True)
-class Distribution:
-    tables: tuple[Name, ...] = ()
-    statements: tuple[str, ...] = ()  # for one transaction
+    partition: Name | None = None  # if only this partition of `table` has the key
 
 
 def label(name: Name) -> str:
@@ -57,25 +52,47 @@ def sharded_tables(topology: Topology, relations: Sequence[Relation]) -> dict[Na
     return found | {(table.schema, table.name): table for table in topology.tables}
 
 
-def plan_distribution(
-    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey]
-) -> Distribution:
-    """Plan the conversion of the tables that are not yet as in the spec. Raises Refused (TableNotShardable).
+def pending_tables(topology: Topology, relations: Sequence[Relation]) -> tuple[Name, ...]:
+    """Return the tables that are not yet as in the spec."""
+    sharded = sharded_tables(topology, relations)
+    return tuple(
+        r.name
+        for r in relations
+        if (r.key != sharded[r.name].key if r.name in sharded else r.kind == "local" and r.can_be_reference)
+    )
+
+
+def linked_tables(
+    pending: Sequence[Name], relations: Sequence[Relation], links: Sequence[tuple[Name, Name]]
+) -> tuple[Name, ...]:
+    """Return the pending tables that foreign keys connect with distributed ones, directly or through each other."""
+    distributed = {relation.name for relation in relations if relation.kind != "local"}
+    found: set[Name] = set()
+    while more := {name for link in links if (distributed | found) & set(link) for name in link} - found:
+        found |= more
+    return tuple(name for name in pending if name in found)
+
+
+def plan_statements(
+    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Collection[Name]
+) -> dict[str, list[str]]:
+    """Return the statements that distribute `tables` in one transaction, under a progress message for each part.
 
     Foreign keys are dropped first and added last, so that the order of the tables does not matter.
     """
-    sharded = sharded_tables(topology, relations)
-    conversions = {r.name: steps for r in relations if (steps := _convert(r, sharded.get(r.name), topology.buckets))}
-    affected = [key for key in foreign_keys if key.table in conversions or key.target in conversions]
-    statements = [f"ALTER TABLE {quote(*key.table)} DROP CONSTRAINT {quote(key.name)}" for key in affected]
-    statements += [statement for r in relations if r.name in conversions for statement in _copy_sequences(r)]
-    statements += [statement for steps in conversions.values() for statement in steps]
-    statements += [
-        f"ALTER TABLE {quote(*key.table)} ADD CONSTRAINT {quote(key.name)} {definition}"
-        for key in affected
-        if (definition := adapt_foreign_key(key, sharded)) is not None
+    sharded, chosen = sharded_tables(topology, relations), [r for r in relations if r.name in tables]
+    affected = [
+        (f"ALTER TABLE {quote(*(key.partition or key.table))}", quote(key.name), adapt_foreign_key(key, sharded))
+        for key in foreign_keys
+        if key.table in tables or key.target in tables
     ]
-    return Distribution(tuple(conversions), tuple(statements))
+    drops = [f"{alter} DROP CONSTRAINT {name}" for alter, name, _ in affected]
+    parts = {"Preparing the tables.": drops + [statement for r in chosen for statement in _copy_sequences(r)]}
+    for number, relation in enumerate(chosen, 1):
+        message = f"Distributing {label(relation.name)}, table {number} of {len(chosen)}."
+        parts[message] = _convert(relation, sharded.get(relation.name), topology.buckets)
+    parts["Checking foreign keys."] = [f"{alter} ADD CONSTRAINT {name} {key}" for alter, name, key in affected if key]
+    return parts
 
 
 def _copy_sequences(relation: Relation) -> list[str]:
@@ -95,24 +112,10 @@ def _copy_sequences(relation: Relation) -> list[str]:
 
 
 def _convert(relation: Relation, table: Table | None, buckets: int) -> list[str]:
-    name, shown = literal(quote(*relation.name)), label(relation.name)
+    name = literal(quote(*relation.name))
     free_space = f"SELECT pg_catalog.truncate_local_data_after_distributing_table({name})"
     if table is None:
-        if relation.kind != "local" or not relation.can_be_reference:
-            return []
         return [f"SELECT pg_catalog.create_reference_table({name})", free_space]
-    if relation.kind == "sharded":
-        if relation.key != table.key:
-            raise _refused(f"Table {shown} is sharded by {relation.key}, which cannot change. Set that as its key.")
-        return []
-    if table.key not in relation.columns:
-        raise _refused(f"Table {shown} has no column {table.key}. Correct its key in spec.replication.sharded.tables.")
-    for columns in relation.unique_keys:
-        if table.key not in columns and not table.unenforced:
-            raise _refused(
-                f"The unique key ({', '.join(columns)}) of table {shown} cannot be enforced across shards. Add "
-                f"{table.key} to it, or set `unenforced: true` for the table."
-            )
     return [
         *([f"SELECT pg_catalog.undistribute_table({name})"] if relation.kind == "reference" else []),
         f"SET LOCAL citus.allow_unsafe_constraints = {table.unenforced}",
@@ -121,24 +124,20 @@ def _convert(relation: Relation, table: Table | None, buckets: int) -> list[str]
     ]
 
 
+def crosses_shards(key: ForeignKey, sharded: Mapping[Name, Table]) -> bool:
+    source, target = sharded.get(key.table), sharded.get(key.target)
+    if target is None:
+        return False
+    pairs = zip(key.columns, key.target_columns or [target.key] * len(key.columns), strict=False)
+    return source is None or (source.key, target.key) not in pairs
+
+
 def adapt_foreign_key(key: ForeignKey, sharded: Mapping[Name, Table]) -> str | None:
-    """Return the definition that Citus accepts, or None for a key that is left out. Raises Refused (TableNotShardable).
+    """Return the definition that Citus accepts, or None for a key across shards, which `rules.py` must have allowed.
 
     A shard key can never be updated, so `ON UPDATE CASCADE` on it becomes `NO ACTION`. Prisma writes it on every key.
     """
-    source, target = sharded.get(key.table), sharded.get(key.target)
-    has_shard_key = source is not None and source.key in key.columns
-    if target is not None:
-        pairs = list(zip(key.columns, key.target_columns or [target.key] * len(key.columns), strict=False))
-        if source is None or (source.key, target.key) not in pairs:
-            if (source or target).unenforced:
-                return None
-            raise _refused(
-                f"The foreign key {key.name} from {label(key.table)} to {label(key.target)} crosses shards. Shard both "
-                f"tables by its columns, or set `unenforced: true` for {(source or target).name} to leave it out."
-            )
+    if crosses_shards(key, sharded):
+        return None
+    has_shard_key = key.table in sharded and sharded[key.table].key in key.columns
     return _UPDATE_CASCADE.sub("ON UPDATE NO ACTION", key.definition) if has_shard_key else key.definition
-
-
-def _refused(message: str) -> Refused:
-    return Refused(message, reason=NOT_SHARDABLE)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table, Topology
-from matriarch.topology.citus.schema import ForeignKey, Relation, adapt_foreign_key, plan_distribution
+from matriarch.topology.citus.rules import find_obstacles, foreign_key_obstacles
+from matriarch.topology.citus.schema import ForeignKey, Relation, adapt_foreign_key, linked_tables, pending_tables
 
 CASCADE, NO_ACTION = "ON DELETE CASCADE ON UPDATE CASCADE", "ON DELETE CASCADE ON UPDATE NO ACTION"
 SHARDED = {
@@ -41,26 +41,25 @@ def key(table: str, column: str, target: str, *target_columns: str) -> ForeignKe
 )
 def test_foreign_keys(foreign_key: ForeignKey, definition: str | None) -> None:
     assert adapt_foreign_key(foreign_key, SHARDED) == definition
+    assert not list(foreign_key_obstacles(foreign_key, SHARDED, {}))
 
 
 @pytest.mark.parametrize("foreign_key", [key("session", "project", "project", "id"), key("file", "x", "loose", "id")])
 def test_a_foreign_key_across_shards_is_refused(foreign_key: ForeignKey) -> None:
-    with pytest.raises(Refused):
-        adapt_foreign_key(foreign_key, SHARDED)
+    (obstacle,) = foreign_key_obstacles(foreign_key, SHARDED, {})
+    assert obstacle.unenforced in SHARDED
 
 
 @pytest.mark.parametrize(
     "relation",
     [
-        Relation(name=("public", "file"), columns=("id",)),
-        Relation(name=("public", "file"), columns=("id", "project"), unique_keys=(("id",),)),
+        Relation(name=("public", "file"), columns={"id": "text"}),
+        Relation(name=("public", "file"), columns={"id": "text", "project": "text"}, unique_keys=(("id",),)),
         Relation(name=("public", "file"), kind="sharded", key="id"),
     ],
 )
 def test_a_table_that_cannot_be_sharded_is_refused(relation: Relation) -> None:
-    with pytest.raises(Refused) as raised:
-        plan_distribution(TOPOLOGY, [relation], [])
-    assert raised.value.reason == "TableNotShardable"
+    assert len(find_obstacles(TOPOLOGY, [relation], [], pending_tables(TOPOLOGY, [relation]))) == 1
 
 
 def test_only_new_tables_are_converted() -> None:
@@ -69,8 +68,11 @@ def test_only_new_tables_are_converted() -> None:
         Relation(name=("public", "undeclared"), kind="sharded", key="id"),
         Relation(name=("public", "user"), kind="reference"),
         Relation(name=("public", "partitioned"), can_be_reference=False),
-        Relation(name=("public", "loose"), columns=("id", "project"), unique_keys=(("id",),)),
+        Relation(name=("public", "loose"), columns={"id": "text", "project": "text"}, unique_keys=(("id",),)),
         Relation(name=("other", "file")),
     ]
-    assert plan_distribution(TOPOLOGY, relations, []).tables == (("public", "loose"), ("other", "file"))
-    assert plan_distribution(TOPOLOGY, relations[:4], [key("project", "owner", "user")]).statements == ()
+    loose, file = pending = pending_tables(TOPOLOGY, relations)
+    assert pending == (("public", "loose"), ("other", "file"))
+    assert linked_tables(pending, relations, [(file, loose)]) == ()
+    assert linked_tables(pending, relations, [(loose, ("public", "user"))]) == (loose,)
+    assert linked_tables(pending, relations, [(file, loose), (loose, ("public", "user"))]) == pending

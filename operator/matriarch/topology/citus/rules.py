@@ -1,0 +1,88 @@
+"""Find everything that keeps Citus from distributing tables as the spec asks. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from matriarch.common.errors import Refused
+from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.topology.citus.schema import ForeignKey, Name, Relation, crosses_shards, label, sharded_tables
+from matriarch.topology.engine import Obstacle
+
+NOT_SHARDABLE = "TableNotShardable"
+
+_OVERWRITES_COLUMNS = re.compile(r"\bON\s+(DELETE|UPDATE)\s+SET\s+(NULL|DEFAULT)\b", re.IGNORECASE)
+
+
+def find_obstacles(
+    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Collection[Name]
+) -> list[Obstacle]:
+    """Return the obstacles to distributing `tables`."""
+    sharded, by_name = sharded_tables(topology, relations), {relation.name: relation for relation in relations}
+    found = [each for name in tables for each in _table_obstacles(by_name[name], sharded.get(name))]
+    for key in foreign_keys:
+        if key.table in tables or key.target in tables:
+            found += foreign_key_obstacles(key, sharded, by_name)
+    return found
+
+
+def _table_obstacles(relation: Relation, table: Table | None) -> Iterator[Obstacle]:
+    shown = label(relation.name)
+    if relation.kind == "sharded":
+        yield Obstacle(f"Table {shown} is sharded by {relation.key}, which cannot change. Set that as its key.")
+        return
+    if relation.kind == "local" and relation.unsupported:
+        yield Obstacle(f"Table {shown} has {' and '.join(relation.unsupported)}, which Citus refuses. Drop that.")
+    if table is None:
+        return
+    if not relation.can_be_sharded:
+        yield Obstacle(f"Table {shown} has inheritance, nested partitions or another owner. Remove it from `tables`.")
+    elif table.key not in relation.columns:
+        yield Obstacle(f"Table {shown} has no column {table.key}. Correct its key in spec.replication.sharded.tables.")
+    elif table.key in relation.unhashable:
+        yield Obstacle(f"The key {table.key} of table {shown} is generated, or cannot be hashed. Choose another.")
+    elif not table.unenforced:
+        for columns in relation.unique_keys:
+            if table.key not in columns:
+                message = (
+                    f"The unique key ({', '.join(columns) or 'an expression'}) of table {shown} cannot be enforced "
+                    f"across shards. Add {table.key} to it, or set `unenforced: true` for the table."
+                )
+                yield Obstacle(message, unenforced=relation.name)
+
+
+def foreign_key_obstacles(
+    key: ForeignKey, sharded: Mapping[Name, Table], relations: Mapping[Name, Relation]
+) -> Iterator[Obstacle]:
+    subject = f"The foreign key {key.name} from {label(key.table)} to {label(key.target)}"
+    source, target = sharded.get(key.table), sharded.get(key.target)
+    ends = [relations[name] for name in (key.table, key.target) if name in relations]
+    if target is not None and crosses_shards(key, sharded):
+        if not (table := source or target).unenforced:
+            message = (
+                f"{subject} crosses shards. Shard both tables by its columns, or set `unenforced: true` for "
+                f"{table.name} to leave it out."
+            )
+            yield Obstacle(message, unenforced=(table.schema, table.name))
+    elif staying := [r for r in ends if r.kind == "local" and not r.can_be_reference and r.name not in sharded]:
+        yield Obstacle(
+            f"{subject} cannot be enforced, because {label(staying[0].name)} stays on the coordinator: it has "
+            "partitions, inheritance or another owner. Shard it, or drop the foreign key."
+        )
+    elif source is not None and source.key in key.columns and _OVERWRITES_COLUMNS.search(key.definition):
+        yield Obstacle(f"{subject} would overwrite the shard key {source.key}. Make it CASCADE or RESTRICT.")
+    elif source and target and len({r.columns.get(sharded[r.name].key or "") for r in ends}) > 1:
+        yield Obstacle(f"{subject} joins shard keys of different types. Give both the same type.")
+
+
+def refusal(obstacles: Sequence[Obstacle]) -> Refused:
+    """Return one error for all obstacles. A status is short, so many that `unenforced` accepts are summarized."""
+    messages = [obstacle.message for obstacle in obstacles]
+    if len(accepted := [obstacle.unenforced for obstacle in obstacles if obstacle.unenforced]) > 3:
+        summary = (
+            f"{len(accepted)} unique or foreign keys cannot be enforced across shards. Add the shard key to them in a "
+            f"new migration, or set `unenforced: true` for {', '.join(sorted(set(map(label, accepted))))}."
+        )
+        messages = [summary, *(obstacle.message for obstacle in obstacles if not obstacle.unenforced)]
+    return Refused(" ".join(messages), reason=NOT_SHARDABLE)
