@@ -3,7 +3,7 @@
     python3 bench/topologies.py
 
 The members are PostgreSQL servers on this machine, without Kubernetes. Progress goes to stderr, and the last line of
-stdout is one JSON object.
+stdout is one JSON object. Citus is measured only if MATRIARCH_CITUS_IMAGE names a local image that has it.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ import contextlib
 import json
 from typing import Any
 
-from bench import topologies_fdw, topologies_pglogical
+from bench import topologies_citus, topologies_fdw, topologies_pglogical
 from bench.commandline import Ended
 from bench.contenders import machine, revision
 
-ENGINES = {"fdw": topologies_fdw.measure, "pglogical": topologies_pglogical.measure}
+ENGINES = {"fdw": topologies_fdw.measure, "pglogical": topologies_pglogical.measure, "citus": topologies_citus.measure}
 
 
 def main() -> int:
