@@ -231,7 +231,7 @@ spec:
                     ? self.replication.sharded.buckets : 12) == (has(oldSelf.replication) && has(oldSelf.replication.sharded)
                     && has(oldSelf.replication.sharded.buckets) ? oldSelf.replication.sharded.buckets : 12)'
                 - fieldPath: .replication
-                  message: 'replication.mode cannot change: create a new cluster, for example with `matriarch topology plan`'
+                  message: 'replication.mode cannot change: create a new cluster and move the data (`matriarch topology plan`)'
                   rule: (has(self.replication) && has(self.replication.mode) && self.replication.mode in ['multi-primary',
                     'master-master']) == (has(oldSelf.replication) && has(oldSelf.replication.mode) && oldSelf.replication.mode
                     in ['multi-primary', 'master-master']) && (has(self.replication) && has(self.replication.mode) && self.replication.mode

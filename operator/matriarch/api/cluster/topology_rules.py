@@ -87,7 +87,7 @@ TOPOLOGY_SPEC: tuple[Rule, ...] = (
     ),
     Rule(
         cel=" && ".join(f"{_is(mode)} == {_is(mode, 'oldSelf')}" for mode in ("multi-primary", "sharded")),
-        message="replication.mode cannot change: create a new cluster, for example with `matriarch topology plan`",
+        message="replication.mode cannot change: create a new cluster and move the data (`matriarch topology plan`)",
         field=".replication",
     ),
     Rule(

@@ -87,8 +87,8 @@ class _Conversion:
 
 def is_conversion(restore: Restore) -> bool:
     """With `source.store.parent`, the backup has members already, and `replication` only describes them."""
-    overrides, has_members = restore.spec.target.overrides, getattr(restore.spec.source.store, "parent", None)
-    return overrides is not None and overrides.replication is not None and not has_members
+    overrides, store = restore.spec.target.overrides, restore.spec.source.store
+    return overrides is not None and overrides.replication is not None and not (store and store.parent)
 
 
 async def reconcile_conversion(found: Object, restore: Restore, env: Env) -> float | None:

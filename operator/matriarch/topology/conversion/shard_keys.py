@@ -26,10 +26,12 @@ SELECT nspname, relname, pg_catalog.pg_relation_size(c.oid),
    AND relname !~* 'migration|schema_history'
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
 """
-# Of two columns that reference one table, the one in the primary key comes first.
+# A column would not spread the rows if most have one value, or if it names a kind, as with django_content_type. Of two
+# columns that reference one table, the one in the primary key comes first.
 _REFERENCES = """
 WITH columns AS NOT MATERIALIZED (
-    SELECT attrelid, attnum, attnotnull, atttypid, ROW(ROW(nspname, relname), attname) AS name
+    SELECT attrelid, attnum, attnotnull, atttypid, nspname, relname, attname,
+           ROW(ROW(nspname, relname), attname) AS name
       FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_class c ON c.oid = attrelid
       JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace)
 SELECT child.name, parent.name
@@ -37,6 +39,10 @@ SELECT child.name, parent.name
  WHERE contype = 'f' AND (child.attrelid, child.attnum, parent.attrelid, parent.attnum)
                        = (conrelid, own, confrelid, other)
    AND child.attnotnull AND child.atttypid = parent.atttypid
+   AND parent.relname !~* '(^|_)(type|kind|status|language|locale)(s|es)?$'
+   AND NOT EXISTS (SELECT FROM pg_catalog.pg_stats s
+                    WHERE (schemaname, tablename, s.attname) = (child.nspname, child.relname, child.attname)
+                      AND most_common_freqs[1] > 0.5)
  ORDER BY EXISTS (SELECT FROM pg_catalog.pg_index
                    WHERE indrelid = conrelid AND indisprimary AND own = ANY (indkey)) DESC, own
 """

@@ -8,22 +8,12 @@ import asyncpg
 
 from matriarch.common.errors import Refused
 from matriarch.common.sessions import Connection
-from matriarch.postgres.sql import literal, quote
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical.compare.comparison import compare
 from matriarch.topology.pglogical.pause import open_writers
 
 log = logging.getLogger(__name__)
 
-_SETTINGS = """
-SELECT CASE WHEN setrole = 0 AND setdatabase <> 0 THEN format('ALTER DATABASE %I', datname)
-            ELSE concat('ALTER ROLE ', coalesce(quote_ident(rolname), 'ALL'), ' IN DATABASE ' || quote_ident(datname))
-       END, option_name, option_value
-  FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
-       pg_options_to_table(setconfig)
- WHERE (setdatabase = 0 OR datname = current_database()) AND coalesce(rolname, '') !~ '^matriarch_'
-"""
-_NAME_LISTS = ("search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries")
 _POPULATED_VIEWS = "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND relispopulated ORDER BY oid"
 
 
@@ -34,7 +24,6 @@ async def finish_writers(members: Members) -> int:
         log.info("preparing writer %s", member.name)
         async with members.connect(first) as source, members.connect(member) as target:
             await target.execute("SET statement_timeout = 0; SET lock_timeout = '1min'; ANALYZE")
-            await _copy_settings(source, target)
             await _populate_views(source, target)
     async with open_writers(members) as sessions:
         comparison = await compare(sessions)
@@ -44,19 +33,8 @@ async def finish_writers(members: Members) -> int:
     return comparison.tables
 
 
-async def _copy_settings(source: Connection, target: Connection) -> None:
-    """Repeat `ALTER DATABASE ... SET` and `ALTER ROLE ... SET`."""
-    for alter, name, value in await source.fetch(_SETTINGS):
-        async with target.transaction():
-            if name in _NAME_LISTS:  # A literal would become a single name.
-                await target.execute("SELECT set_config($1, $2, true)", name, value)
-                await target.execute(f"{alter} SET {name} FROM CURRENT")
-            else:
-                await target.execute(f"{alter} SET {quote(name)} = {literal(value)}")
-
-
 async def _populate_views(source: Connection, target: Connection) -> None:
-    """Refresh the materialized views. One that reads another is repeated after it."""
+    """Refresh the materialized views that were too slow for the join. One that reads another is repeated after it."""
     done = {name for (name,) in await target.fetch(_POPULATED_VIEWS)}
     pending = [name for (name,) in await source.fetch(_POPULATED_VIEWS) if name not in done]
     while pending:
