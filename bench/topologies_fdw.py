@@ -1,7 +1,8 @@
 """Measure the fdw engine: throughput beside postgres_fdw set up by hand, and the longest write during a rebalance.
 
-Both sets of tables are on the same three servers, so they have the same settings and durability. The tables set up by
-hand are measured twice: with a trigger that refuses writes to two shards, as the engine has, and without one.
+Both sets of tables are on the same three servers, so they have the same settings, isolation level and durability. The
+tables set up by hand are measured with a trigger that gives the engine's guarantees (one shard per transaction, and a
+conflict between transactions that take locks), and without one. Only committed transactions count.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+import asyncpg
+
 from dev import rootfs
 from dev.host import DevError, say
 from matriarch.postgres.sql import literal
@@ -28,9 +31,16 @@ CLIENTS = 4
 SCHEMAS = ("public", "guarded", "unguarded")
 
 _GUARD = """
+CREATE UNLOGGED TABLE guarded.lockers (id int PRIMARY KEY);
 CREATE FUNCTION guarded.guard() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-    IF current_setting('bench.shard', true) NOT IN ('', TG_ARGV[0]) THEN RAISE 'two shards'; END IF;
+    IF current_setting('bench.shard', true) = TG_ARGV[0] THEN RETURN NEW; END IF;
+    IF current_setting('bench.shard', true) <> '' THEN RAISE 'two shards'; END IF;
+    IF current_setting('transaction_isolation') <> 'serializable' THEN RAISE 'not serializable'; END IF;
+    IF EXISTS (SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND (locktype = 'advisory' OR mode = 'RowShareLock'))
+    THEN
+        INSERT INTO guarded.lockers VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1;
+    END IF;
     PERFORM set_config('bench.shard', TG_ARGV[0], true);
     RETURN NEW;
 END $$
@@ -90,11 +100,12 @@ async def throughput(servers: Servers, schema: str, seconds: float) -> float:
         count, started = 0, time.monotonic()
         while time.monotonic() - started < seconds:
             account = random.randrange(client, ACCOUNTS, CLIENTS)
-            async with session.transaction():
-                await session.fetchval("SELECT total FROM accounts WHERE id = $1", account)
-                await session.execute("UPDATE accounts SET total = total + 1 WHERE id = $1", account)
-                await session.execute("INSERT INTO entries VALUES ($1, $2)", account, -random.getrandbits(62))
-            count += 1
+            with contextlib.suppress(asyncpg.SerializationError):
+                async with session.transaction():
+                    await session.fetchval("SELECT total FROM accounts WHERE id = $1", account)
+                    await session.execute("UPDATE accounts SET total = total + 1 WHERE id = $1", account)
+                    await session.execute("INSERT INTO entries VALUES ($1, $2)", account, -random.getrandbits(62))
+                count += 1
         elapsed = time.monotonic() - started
         await session.close()
         return count / elapsed
