@@ -35,8 +35,9 @@ def problems(journal: Journal) -> list[Problem]:
     """Return the recorded cause, if there is one. It makes the cluster Stalled, also during a new attempt."""
     if (stall := journal.data.get("stall")) is None:
         return []
-    retry = time.strftime("%H:%M UTC", time.gmtime(stall["at"] + stall["delay"]))
-    return [Problem(stall["reason"], f"{stall['message']} The next attempt starts by {retry}.", needs_user=True)]
+    due = stall["at"] + stall["delay"]
+    retry = time.strftime("It is retried by %H:%M UTC.", time.gmtime(due)) if time.time() < due else "It is retried."
+    return [Problem(stall["reason"], f"{stall['message']} {retry}", needs_user=True)]
 
 
 async def clear(journal: Journal) -> None:

@@ -12,7 +12,7 @@ import yaml
 from dev.codepal import schema as codepal
 from dev.host import PROJECT
 from dev.kubectl import holds, wait
-from dev.product import Cluster
+from dev.product import Cluster, Database
 
 TIMEOUT = 180
 PROJECTS = 24
@@ -82,6 +82,11 @@ def test_codepal_on_two_shards_then_three(kubectl, operator, namespace):
 
     database.run(fill)
     assert database.value('SELECT count(*) FROM "Project" JOIN "User" u ON u.id = "ownerId"') == PROJECTS
+    assert database.value("SHOW transaction_isolation") == "serializable"
+    assert not holds(cluster.get(), "Advice")
+    read_uri = cluster.credentials()["uri"].replace("codepal-rw", "codepal-ro")
+    on_replica = 'SELECT count(*) FROM "Project" WHERE pg_is_in_recovery()'
+    assert Database(read_uri, kubectl.resolve(read_uri)).value(on_replica) == PROJECTS
     for refused in ('DELETE FROM "Project"', 'ALTER TABLE "Project" ADD note text'):
         with pytest.raises(asyncpg.FeatureNotSupportedError):
             database.execute(refused)

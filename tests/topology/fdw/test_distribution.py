@@ -45,11 +45,15 @@ async def test_only_the_result_of_a_history_is_judged(servers: Servers) -> None:
     await servers.sql("co", "DELETE FROM folder WHERE id = 0", as_owner=True)
     assert await rows_on_shards(servers, "part") == 26
 
+    await servers.sql("co", "CREATE TYPE public.color AS ENUM ('red')")
     await migrate(
         servers,
         """DO $$ BEGIN CREATE TYPE size AS ENUM ('s'); ALTER TYPE state ADD VALUE 'open' BEFORE 'done';
            ALTER TYPE state RENAME VALUE 'new' TO 'fresh'; END $$""",
-        "ALTER TYPE size RENAME TO extent; ALTER TABLE part ADD size extent DEFAULT 's'",
+        "CREATE DOMAIN amount AS int; DO $$ BEGIN ALTER DOMAIN amount ADD CONSTRAINT plus CHECK (VALUE > 0); END $$",
+        "ALTER DOMAIN amount DROP CONSTRAINT plus",
+        "ALTER TYPE size RENAME TO extent; ALTER TABLE part ADD size extent DEFAULT 's', ADD color color",
+        "DO $$ BEGIN ASSERT current_setting('transaction_isolation') = 'read committed'; END $$",
     )
     await servers.add("s3")
     await servers.settle()

@@ -27,7 +27,7 @@ from tests.topology.fdw.cluster import (
 from tests.topology.servers import Killed, Servers
 
 
-async def test_two_shards_to_three_and_back(servers: Servers) -> None:
+async def test_two_shards_to_three_and_back(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     await start(servers)
     await servers.add("s3")
     await servers.journal.begin(Operation("backup", "Backup/nightly"))
@@ -40,6 +40,8 @@ async def test_two_shards_to_three_and_back(servers: Servers) -> None:
         reader = await servers.client("co")
         await reader.execute("BEGIN; SELECT FROM accounts")
         await servers.reconcile_until(lambda outcome: "long transactions" in outcome.progress)
+        monkeypatch.setattr(rebalance, "BLOCKED_SECONDS", 0.0)
+        await servers.reconcile_until(lambda outcome: any(problem.needs_user for problem in outcome.problems))
         await reader.close()
         assert buckets(await servers.settle()) == {"s1": 2, "s2": 2, "s3": 2}
         await migrate(servers, "CREATE INDEX CONCURRENTLY ON entries (number)")

@@ -96,7 +96,7 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
     states = _member_states(topology, catalog, journal)
     if catalog.placement and not problems:  # Otherwise the state stays, so a failed shard does not close the cluster.
         states[topology.members[0].name] = MemberState(state="Active")
-    problems += stalls.problems(journal)
+    problems += [*outcome.problems, *stalls.problems(journal)]
     warnings: list[Problem] = []
     if not topology.converting:
         is_deploying = journal.operation is not None and journal.operation.type == "migrate"

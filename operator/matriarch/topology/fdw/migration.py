@@ -67,6 +67,8 @@ class ShardedDatabase(PostgresDatabase):
     async def reset_session(self) -> None:
         await super().reset_session()
         await self._fetch(ALLOW_DDL)
+        # At SERIALIZABLE, the coordinator's commit could fail after the shards have committed.
+        await self._fetch("SET default_transaction_isolation = 'read committed'")
 
     async def read_tables(self) -> tuple[Table, ...]:
         tables = await super().read_tables()

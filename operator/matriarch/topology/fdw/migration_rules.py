@@ -138,8 +138,5 @@ def refusals(statement: Statement, before: Templates, after: Templates) -> Itera
                 yield f"One statement cannot add column {column.name} to sharded table {name} and change its default"
 
 
-def unenforced_message(constraint: str, table: str) -> str:
-    return (
-        f"Constraint {constraint} cannot be enforced across the shards of table {table}. Accept that with "
-        f"`unenforced: true` for {table} in the cluster's spec"
-    )
+def unenforced_message(constraints: str, table: str) -> str:
+    return f"Shards cannot enforce {constraints}: accept that with `unenforced: true` for table {table} in the spec"

@@ -23,6 +23,7 @@ from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl, foreign_keys
 from matriarch.topology.fdw import migration_rules as rules
 from matriarch.topology.fdw.coordinator import Catalog
+from matriarch.topology.fdw.dependencies import ObjectId
 from matriarch.topology.fdw.installation import SCRATCH, TEMPLATES, bucket_schema
 from matriarch.topology.fdw.migration_rules import UnsupportedError
 from matriarch.topology.fdw.shards import read_shard
@@ -98,6 +99,7 @@ class StepTransaction:
             before = self.templates
             conversions = rules.conversions(statement, before)
             await self.change_templates(statement, tables)
+            await self._share_new_types(before)
             await self.change_buckets(before, conversions)
             cascade = bool(statement.match(r".*\bDROP\b.*(?<!DELETE)(?<!UPDATE) CASCADE\b"))
             for change in ddl.router_statements(before, self.templates, self.catalog.placement, cascade=cascade):
@@ -121,10 +123,18 @@ class StepTransaction:
         await self.session.execute(statement.text)
         after = await read_shared_objects(self.session)
         if not statement.match(rules.SHARED):
-            for change in changes(before, after):
+            for change in changes(before, after, [ObjectId("pg_class", t.id) for t in self.templates.values()]):
                 await self.share(change)
         elif before.portable != after.portable or before.local == after.local:
             await self.share(statement.text)
+
+    async def _share_new_types(self, before: ddl.Templates) -> None:
+        """The shards lack a type that a superuser has created, or a DO block before 0.4.0."""
+        known = {column.type for table in before.values() for column in table.columns}
+        for table in self.templates.values():
+            if any("." in column.type and column.type not in known for column in table.columns):
+                for each in (await read_shared_objects(self.session)).required_by([ObjectId("pg_class", table.id)]):
+                    await self.share(each.create())
 
     async def change_templates(self, statement: Statement, tables: Sequence[Template]) -> None:
         """Run the statement with the templates of these tables in place of their routers, and check the result."""

@@ -30,13 +30,14 @@ from matriarch.topology.fdw.shards import connection_options, read_login
 from matriarch.topology.fdw.templates import read_templates
 
 NAME = "matriarch_move"  # of the publication, the slot and the subscription
+BLOCKED = "waiting for long transactions on the coordinator to end"
 CATCH_UP_SECONDS = 3.0
 CUTOVER_SECONDS = 1.3  # from the lock request to the decision to commit
 
 _STARTED = "SELECT extract(epoch FROM pg_postmaster_start_time())::text"
 _SUBSCRIPTION = """
 SELECT count(*) FILTER (WHERE srsubstate = 'r') AS ready, count(*) AS tables,
-    (SELECT sum(apply_error_count + sync_error_count) FROM pg_stat_subscription_stats WHERE subname = $1) AS errors
+    (SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1) AS errors
 FROM pg_subscription s JOIN pg_subscription_rel ON srsubid = s.oid WHERE subname = $1 AND subenabled
 """
 _IS_CONNECTED = (
@@ -154,7 +155,7 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
             deadline = time.monotonic() + CUTOVER_SECONDS
             routers = [quote(table.schema, table.name) for table in catalog.tables]
             if not await begin_with_locks(session, routers, "ACCESS EXCLUSIVE"):
-                return "waiting for long transactions on the coordinator to end"
+                return BLOCKED
             await session.execute(_switch_script(catalog, move))
             if not await _drain(source, target, deadline):
                 await session.execute("ROLLBACK")

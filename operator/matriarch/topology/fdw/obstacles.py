@@ -17,8 +17,8 @@ from matriarch.topology.fdw.shared_objects import read_shared_objects
 from matriarch.topology.fdw.templates import Template, describe_tables
 
 _INCOMING_KEYS = """
-SELECT conname, confrelid FROM pg_constraint WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0
-ORDER BY 1
+SELECT confrelid, array_agg(conname::text ORDER BY conname) FROM pg_constraint
+WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0 GROUP BY 1
 """
 _OTHER_OWNERS = """
 SELECT other.oid FROM pg_roles other, pg_roles own
@@ -36,11 +36,9 @@ async def read_obstacles(
     """Judge the unsharded tables, given by OID, beside those that are sharded already. Needs a transaction."""
     sharded = {table.id: Table(schema=table.schema, name=table.name, key=table.key) for table in templates}
     tables = await describe_tables(session, {**sharded, **unsharded})
-    found = list(_table_obstacles(tables, unsharded, topology))
     async with search_path(session):
-        for name, oid in await session.fetch(_INCOMING_KEYS, list(unsharded), [table.id for table in tables]):
-            if not (table := unsharded[oid]).unenforced:
-                found.append(Obstacle(unenforced_message(name, table.name), (table.schema, table.name)))
+        incoming = await session.fetch(_INCOMING_KEYS, list(unsharded), [table.id for table in tables])
+        found = list(_table_obstacles(tables, unsharded, topology, {row[0]: row[1] for row in incoming}))
         found += [
             Obstacle(f"The type of the shard key {table.key} of table {table.name} has no hash. Choose another key")
             for table in tables
@@ -51,8 +49,9 @@ async def read_obstacles(
 
 
 def _table_obstacles(
-    tables: Sequence[Template], unsharded: Mapping[int, Table], topology: Topology
+    tables: Sequence[Template], unsharded: Mapping[int, Table], topology: Topology, incoming: Mapping[int, list[str]]
 ) -> Iterator[Obstacle]:
+    """`incoming` has the foreign keys of reference tables, by the table that they refer to."""
     accepted = {(table.schema, table.name) for table in topology.tables if table.unenforced}
     names = Counter(table.name for table in tables)
     names.update(each.name for table in tables for each in table.constraints if each.kind in "ipux")
@@ -61,9 +60,10 @@ def _table_obstacles(
     for table in tables:
         if table.id in unsharded:
             yield from map(Obstacle, table_refusals(table))
-        for constraint in () if (table.schema, table.name) in accepted else table.constraints:
-            if not constraint.enforced and (table.id in unsharded or constraint.references in unsharded):
-                yield Obstacle(unenforced_message(constraint.name, table.name), (table.schema, table.name))
+        new = (each for each in table.constraints if table.id in unsharded or each.references in unsharded)
+        unenforced = [each.name for each in new if not each.enforced] + incoming.get(table.id, [])
+        if unenforced and (table.schema, table.name) not in accepted:
+            yield Obstacle(unenforced_message(", ".join(unenforced), table.name), (table.schema, table.name))
 
 
 async def _can_hash_key(session: Connection, table: Template) -> bool:

@@ -1,6 +1,7 @@
 """Take the steps that spread the buckets evenly over the shards, and give up a rebalance that keeps failing.
 
-The journal's data has `move`, the move in progress, and `failures` since the last progress.
+The journal's data has `move`, the move in progress, `blockedSince` while transactions postpone its cutover, and
+`failures` since the last progress.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import quote
 from matriarch.topology import stalls
-from matriarch.topology.engine import Journal, Members, Operation, Outcome
+from matriarch.topology.engine import Journal, Members, Operation, Outcome, Problem
 from matriarch.topology.fdw import move as moves
 from matriarch.topology.fdw import shards
 from matriarch.topology.fdw.coordinator import Catalog
@@ -28,6 +29,7 @@ REBALANCE = Operation("rebalance")
 # A rebalance is given up after this many failures, if they span this long.
 MOST_FAILURES = 5
 PATIENCE_SECONDS = 60.0
+BLOCKED_SECONDS = 600.0
 
 
 async def advance(
@@ -75,6 +77,17 @@ async def _forget_failures(journal: Journal) -> None:
     await stalls.clear(journal)
 
 
+async def _check_blocked(journal: Journal) -> tuple[Problem, ...]:
+    """The finished copy is kept, because the cutover succeeds as soon as the transactions end."""
+    since = journal.data.setdefault("blockedSince", time.time())
+    await journal.save()
+    message = (
+        f"Transactions on sharded tables have postponed a move for over {BLOCKED_SECONDS / 60:g} minutes. Find them in "
+        "the coordinator's pg_stat_activity, and end them."
+    )
+    return (Problem("MoveFailed", message, needs_user=True),) if time.time() - since >= BLOCKED_SECONDS else ()
+
+
 def _inputs(members: Members, catalog: Catalog) -> str:
     """A migration or another number of shards may remove the cause of a failure."""
     return f"{catalog.version} steps, {sum(not member.leaving for member in members.topology.members)} members"
@@ -111,6 +124,7 @@ async def _next_step(
         progress = f"Added shard {joining[0].name}"
     elif planned:
         move = Move(*planned)
+        journal.data.pop("blockedSince", None)
         journal.data["move"] = asdict(move)
         await journal.save()
         progress = move.describe()
@@ -146,6 +160,7 @@ async def _advance_move(members: Members, journal: Journal, coordinator: Connect
             await _count_failure(journal, "The copy is lost repeatedly: a shard restarts, or lacks space for the WAL.")
         else:
             progress = f"{move.describe()}: {waiting or 'switched'}"
-            return Outcome(members={}, progress=progress, requeue=2.0 if waiting else 0.2)
+            problems = await _check_blocked(journal) if waiting == moves.BLOCKED else ()
+            return Outcome(members={}, progress=progress, problems=problems, requeue=2.0 if waiting else 0.2)
     await journal.save()
     return Outcome(members={}, progress=move.describe(), requeue=1.0)

@@ -103,21 +103,27 @@ async def read_shared_objects(session: Connection) -> SharedObjects:
     return SharedObjects(portable, local, dependencies)
 
 
-def changes(before: SharedObjects, after: SharedObjects) -> Iterator[str]:
-    """Yield the statements that repeat a change on a shard, which may lack the object. Raises UnsupportedError."""
-    remaining = {**after.portable, **after.local}
+def changes(before: SharedObjects, after: SharedObjects, tables: list[ObjectId]) -> Iterator[str]:
+    """Yield the statements that repeat a change on a shard, which may lack the object.
+
+    An object with a new definition is created again. Raises UnsupportedError if one of the sharded tables uses it.
+    """
+    remaining, in_use = {**after.portable, **after.local}, reachable(tables, after.dependencies.requirements)
+    kept = dict(before.portable)
     for each, old in reversed(list(before.portable.items())):
-        if each not in remaining:
-            yield f"DROP {old.kind} IF EXISTS {old.qualified}"
-    for each, old in before.portable.items():
-        if each in remaining:
-            yield from (_ignoring("undefined_object OR invalid_schema_name", s) for s in _alter(old, remaining[each]))
-    yield from (after.portable[each].create() for each in after.owned() if each not in before.portable)
+        new = remaining.get(each)
+        if new is not None and (old.schema, old.definition) == (new.schema, new.definition):
+            continue
+        if each in in_use:
+            raise UnsupportedError(f"The shards cannot follow this change of {old.qualified} by a DO block or function")
+        yield f"DROP {old.kind} IF EXISTS {old.qualified}"
+        del kept[each]
+    for each, old in kept.items():
+        yield from (_ignoring("undefined_object OR invalid_schema_name", s) for s in _alter(old, remaining[each]))
+    yield from (after.portable[each].create() for each in after.owned() if each not in kept)
 
 
 def _alter(old: SharedObject, new: SharedObject) -> Iterator[str]:
-    if (old.schema, old.definition) != (new.schema, new.definition):
-        raise UnsupportedError(f"The shards cannot follow this change of {old.qualified} by a DO block or a function")
     if old.name != new.name:
         yield f"ALTER {old.kind} {old.qualified} RENAME TO {quote(new.name)}"
     known, alter, position = dict(old.labels), f"ALTER TYPE {new.qualified}", ""
