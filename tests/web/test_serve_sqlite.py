@@ -17,7 +17,7 @@ from matriarch.repository import names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from matriarch.web.routes import BACKUPS, MIGRATIONS, REPLICATION, ROUTES
+from matriarch.web.routes import ACTIVITY, BACKUPS, MIGRATIONS, REPLICATION, ROUTES
 from tests.sqlite.support import NOTES, application, execute, query
 from tests.web.support import KEY, Server, command, fuzz, serving
 
@@ -150,6 +150,9 @@ def test_the_state_of_the_database_is_reported(server: Server) -> None:
         ("POST", BACKUPS, CREATE, {"Content_Type": "text/plain"}, (415, "UnsupportedMediaType")),
         ("POST", BACKUPS, CREATE, {"Content_Encoding": "gzip"}, (400, "BadRequest")),
         ("POST", BACKUPS, RESTORE, {}, (403, "RestoreDisabled")),
+        ("POST", f"{ACTIVITY}/cancel", {"id": "7-a"}, {}, (403, "CancelDisabled")),
+        ("POST", f"{ACTIVITY}/cancel", {"id": "7"}, {}, (400, "BadRequest")),
+        ("GET", ACTIVITY, None, {}, (400, "UnsupportedByEngine")),
         ("POST", BACKUPS, {**CREATE, "method": "physical"}, {}, (400, "Unsupported")),
         ("POST", BACKUPS, {**CREATE, "format": "directory"}, {}, (400, "Unsupported")),
         ("POST", BACKUPS, " " * 70_000, {}, (413, "RequestEntityTooLarge")),

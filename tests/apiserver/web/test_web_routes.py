@@ -18,9 +18,13 @@ from aiohttp.test_utils import TestClient, TestServer
 from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from matriarch.common import pki
+from matriarch.common.activity import Activity, ListedQuery, QueryList, RunningStatement
 from matriarch.common.documents import to_document
 from matriarch.common.forecast import Forecasts
 from matriarch.common.insights import History, Inspection, MetricPoint, QueryStats, Report
+from matriarch.controller import cancel
+from matriarch.controller.queue import Key
+from matriarch.kube import cancel_requests
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection
 from matriarch.postgres.monitoring import TOKEN_HEADER
@@ -28,7 +32,7 @@ from matriarch.resources import names
 from matriarch.web.api import application
 from matriarch.web.kubernetes.backend import Kubernetes
 from matriarch.web.kubernetes.monitors import MAX_RESPONSE, Monitors
-from matriarch.web.routes import BACKUPS, REPLICATION
+from matriarch.web.routes import ACTIVITY, BACKUPS, REPLICATION
 from tests.apiserver.backup_world import World
 from tests.apiserver.web.test_web import complete, kubeconfig
 from tests.web.support import fuzz
@@ -41,13 +45,16 @@ ROLES = {
     "operator": ("viewer", "operator"),
     "outsider": ("viewer", "query-reader", "operator"),  # in another namespace
 }
+CANCEL = f"{ACTIVITY}/cancel"
 BODIES = {
+    CANCEL: [{"id": "7-0"}],  # an earlier statement of the listed process
     BACKUPS: [{"action": "create"}, {"action": "restore", "backupId": "latest", "target": "copy"}],
     f"{REPLICATION}/promote": [{"nodeId": "slave-1"}],
     f"{REPLICATION}/sync": [{"nodeId": "slave-1"}],
 }
 PATH_VALUES = {"name": "nightly", "topic": "size", "id": "sync-orders-3-1"}
 INSIGHTS = "/api/database/insights"
+WITH_TEXT = (INSIGHTS, ACTIVITY, "/api/database/queries")
 QUERY = "SELECT * FROM salary WHERE id = $1"
 REPORT = Report(1.0, "postgresql", 60.0, queries=(QueryStats("7", "app", 1, 2.0, 2.0, 1.0, 1.0, query=QUERY),))
 
@@ -64,6 +71,9 @@ class MockMonitor:
         self.requests.append({**request.headers, "scheme": request.scheme})
         documents = {"/v1/report": self.report, "/v1/history": History(10.0, (MetricPoint(1.0, "orders-1", 3),))}
         documents["/v1/forecast"] = Forecasts(1.0)
+        text = {"query": QUERY, "summary": QUERY}
+        documents["/v1/activity"] = Activity(1.0, (RunningStatement(7, "orders-2", "7-a", **text),))
+        documents["/v1/queries"] = QueryList(1.0, 60.0, (ListedQuery("7", "app", 1, 2.0, 2.0, 1.0, 1.0, **text),))
         if self.override is not None:
             return self.override
         return web.json_response(to_document(documents.get(request.path, Inspection("size", ("bytes",), ((1,),)))))
@@ -181,6 +191,8 @@ def expected_status(caller: str, method: str, path: str) -> int:
         return 200
     if caller in ("nobody", "outsider"):
         return 403
+    if (caller, path) == ("operator", CANCEL):
+        return 409
     return 200 if method == "GET" else 202 if caller == "operator" else 403
 
 
@@ -197,7 +209,7 @@ async def test_each_token_gets_what_it_should_on_every_route(api: Api) -> None:
             for body in BODIES[path] if method == "POST" else [None]:
                 status, response = await api.call(caller, path.format(**PATH_VALUES) + query, body)
                 assert status == expected_status(caller, method, path), (caller, method, path, response)
-                assert (QUERY in str(response)) == ((caller, path) == ("reader", INSIGHTS)), (caller, path)
+                assert (QUERY in str(response)) == (caller == "reader" and path in WITH_TEXT), (caller, path)
         if caller in ("", "made-up", "nobody", "outsider"):
             assert api.monitor.requests == []
         cluster = await api.world.kube.get("DatabaseCluster", namespace, "orders") or {}
@@ -207,16 +219,32 @@ async def test_each_token_gets_what_it_should_on_every_route(api: Api) -> None:
 
     assert not any(token in str(api.monitor.requests) for token in api.tokens.values())
     with_token = [request for request in api.monitor.requests if TOKEN_HEADER in request]
-    assert [(request["scheme"], request[TOKEN_HEADER]) for request in with_token] == [("https", "for-query-text")]
+    assert {(request["scheme"], request[TOKEN_HEADER]) for request in with_token} == {("https", "for-query-text")}
     for caller, allowed in {
         "nobody": set(),
         "outsider": set(),
         "viewer": {"view", "events"},
         "reader": {"view", "events", "queryText"},
-        "operator": {"view", "events", "backup", "restore", "promote", "sync"},
+        "operator": {"view", "events", "backup", "restore", "promote", "sync", "cancel"},
     }.items():
         _, permissions = await api.call(caller, f"/api/database/permissions?namespace={namespace}&cluster=orders")
         assert {name for name, value in permissions.items() if value} == allowed, caller
+
+
+async def test_activity_names_unreadable_instances_and_leaves_no_cancel_request(api: Api, monkeypatch: Any) -> None:
+    world = api.world
+    _, activity = await api.call("reader", ACTIVITY)  # The mock has only the primary's certificate.
+    assert (len(activity["statements"]), len(activity["skipped"])) == (1, 2)
+
+    refusal = asyncio.create_task(api.refusal("operator", CANCEL, {"id": "7-a"}))
+    while not refusal.done():
+        await cancel.reconcile_cancel_requests(Key(cancel.KIND, world.namespace, "orders"), world.env)
+        await asyncio.sleep(0.1)
+    assert refusal.result() == (502, "ClusterUnavailable")  # The controller finds no running Pod.
+
+    monkeypatch.setattr(cancel_requests, "ANSWER_SECONDS", 0.5)
+    assert await api.refusal("operator", CANCEL, {"id": "7-a"}) == (502, "Timeout")
+    assert cancel_requests.requests_of(await world.kube.get("DatabaseCluster", world.namespace, "orders") or {}) == {}
 
 
 async def test_the_fleet_and_the_events_are_the_callers_own(api: Api) -> None:

@@ -233,6 +233,9 @@ async def test_5000_tables(database):
 
 async def test_a_closed_database_is_noted_and_a_closed_server_raises(database):
     findings, notes = await health_findings(replace(database.server, databases=("missing", database.name)))
-    assert (findings, len(notes)) == ([], 1)
+    assert (findings, [(each.database, each.area) for each in notes]) == (
+        [],
+        [("missing", "indexes"), ("missing", "resources")],
+    )
     with pytest.raises(Unavailable):
         await health_findings(replace(database.server, statistics_database="missing"))
