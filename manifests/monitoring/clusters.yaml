@@ -104,6 +104,27 @@ spec:
           annotations:
             summary: "A writer of {{ $labels.namespace }}/{{ $labels.cluster }} is not receiving another writer's changes."
             runbook: docs/runbooks/MatriarchWritersLagging.md
+        - alert: MatriarchWriterConflicts
+          # Not increase(): the sum dips while a writer does not report, which would count as a reset.
+          expr: >-
+            max by (namespace, cluster) (matriarch_writer_conflicts)
+            > max by (namespace, cluster) (max_over_time(matriarch_writer_conflicts[30m] offset 30m))
+          labels: {severity: warning}
+          annotations:
+            summary: "The writers of {{ $labels.namespace }}/{{ $labels.cluster }} have discarded conflicting writes."
+            runbook: docs/runbooks/MatriarchWriterConflicts.md
+        - alert: MatriarchWritersDiverged
+          expr: max by (namespace, cluster) (matriarch_writer_divergent_rows) > 0
+          labels: {severity: critical}
+          annotations:
+            summary: "The writers of {{ $labels.namespace }}/{{ $labels.cluster }} have different rows."
+            runbook: docs/runbooks/MatriarchWritersDiverged.md
+        - alert: MatriarchOrphanedRows
+          expr: max by (namespace, cluster) (matriarch_writer_orphaned_rows) > 0
+          labels: {severity: critical}
+          annotations:
+            summary: "Rows of {{ $labels.namespace }}/{{ $labels.cluster }} violate a foreign key."
+            runbook: docs/runbooks/MatriarchOrphanedRows.md
         - alert: MatriarchPoolerUnavailable
           expr: >-
             max by (namespace, cluster) (matriarch_cluster_condition{type="PoolerAvailable", status="False"})

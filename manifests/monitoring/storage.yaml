@@ -40,18 +40,26 @@ spec:
             summary: "The volume of {{ $labels.namespace }}/{{ $labels.instance }} is over 90 % full."
             runbook: docs/runbooks/MatriarchVolumeUsageHigh.md
         - alert: MatriarchVolumeFillingUp
-          # The straight line applies only to an instance that has no forecast yet.
+          # The straight line applies only to an instance that has no forecast yet, and only while the growth continues.
           expr: >-
             max by (namespace, cluster, instance) (matriarch_volume_used_bytes / matriarch_volume_size_bytes) > 0.5
             and max by (namespace, cluster, instance) (
             matriarch_forecast_limit_seconds{resource="disk"} <= 4 * 86400
             or (predict_linear(matriarch_volume_used_bytes[6h], 4 * 86400) > matriarch_volume_size_bytes
+            and predict_linear(matriarch_volume_used_bytes[1h], 4 * 86400) > matriarch_volume_size_bytes
             unless on (namespace, cluster, instance) matriarch_forecast_limit_seconds{resource="disk"})
             )
           for: 1h
           labels: {severity: warning}
           annotations:
             summary: "The volume of {{ $labels.namespace }}/{{ $labels.instance }} is predicted to be full within four days."
+            runbook: docs/runbooks/MatriarchVolumeFillingUp.md
+        - alert: MatriarchVolumeFillingUp
+          # The monitor exports this only for growth that has lasted 15 minutes, so the rule does not wait again.
+          expr: min by (namespace, cluster, instance) (matriarch_forecast_volume_full_seconds) <= 12 * 3600
+          labels: {severity: critical}
+          annotations:
+            summary: "At its current growth, the volume of {{ $labels.namespace }}/{{ $labels.instance }} is full within 12 hours."
             runbook: docs/runbooks/MatriarchVolumeFillingUp.md
         - alert: MatriarchSlotInactive
           # The replicas' copies of a slot are always inactive.

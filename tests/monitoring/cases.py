@@ -169,6 +169,18 @@ OF_CLUSTERS = (
         {"matriarch_writer_links_down": Value(0), "matriarch_writer_lag_seconds": Value(300)},
         "A writer of prod/orders is not receiving another writer's changes.",
     ),
+    _flag(
+        "MatriarchWritersDiverged",
+        "critical",
+        "matriarch_writer_divergent_rows",
+        "The writers of prod/orders have different rows.",
+    ),
+    _flag(
+        "MatriarchOrphanedRows",
+        "critical",
+        "matriarch_writer_orphaned_rows",
+        "Rows of prod/orders violate a foreign key.",
+    ),
     *_condition(
         "MatriarchShippingFailing",
         "critical",

@@ -47,6 +47,7 @@ _FAILURES, _SESSIONS = 'matriarch_connection_failures_total{reason="authenticati
 _ROLLBACKS, _COMMITS = "pg_stat_database_xact_rollback", "pg_stat_database_xact_commit"
 _READS, _HITS = "pg_stat_database_blks_read", "pg_stat_database_blks_hit"
 _FORCED, _TIMED = "pg_stat_checkpointer_num_requested_total", "pg_stat_checkpointer_num_timed_total"
+_FILLS_IN, _CONFLICTS = "matriarch_forecast_volume_full_seconds", "matriarch_writer_conflicts"
 _FULL_IN = 'matriarch_forecast_limit_seconds{resource="disk"}'
 _IDLE = 'pg_stat_activity_max_tx_duration{state="idle in transaction"}'
 _XID, _MULTIXACT = (f"pg_database_wraparound_age_{age}_seconds" for age in ("datfrozenxid", "datminmxid"))
@@ -127,9 +128,13 @@ DATABASE_CASES = (
     *(_above("MatriarchVolumeUsageHigh", severity, 5, _USED, limit, VOLUME)
       for severity, limit in (("warning", 800), ("critical", 900))),
     DatabaseCase("MatriarchVolumeFillingUp", "warning", 61, {_USED: "600+0.07", **VOLUME},
-                 [{_USED: "600+0.06"}, {_USED: "300+1"}, {_FULL_IN: 5 * DAY}]),
+                 [{_USED: "600+0.06"}, {_USED: "300+1"}, {_FULL_IN: 5 * DAY}, {_USED: "500 700+0"}]),
     DatabaseCase("MatriarchVolumeFillingUp", "warning", 60, {_USED: 600, _FULL_IN: 4 * DAY, **VOLUME},
                  [{_FULL_IN: 4 * DAY + 1}, {_USED: 500}]),
+    DatabaseCase("MatriarchVolumeFillingUp", "critical", 0, {_FILLS_IN: DAY / 2}, [{_FILLS_IN: DAY / 2 + 1}]),
+    # Silent for old conflicts, a failover that resets one writer's count, and a writer that briefly does not report.
+    DatabaseCase("MatriarchWriterConflicts", "warning", 61, {_CONFLICTS: "9+0x60 10+0"},
+                 [{_CONFLICTS: 9}, {_CONFLICTS: "9+0x60 4+0"}, {_CONFLICTS: "9+0x40 4+0x10 9+0"}], {}),
     DatabaseCase("MatriarchSlotInactive", "warning", 30, {_SLOT: 0, "pg_replication_is_replica": 0},
                  [{_SLOT: 1}, {"pg_replication_is_replica": 1}], {"slot_name": "cdc"}),
     _above("MatriarchSlotRetainsWal", "warning", 30, 'pg_replication_slots_pg_wal_lsn_diff{slot_name="cdc"}', 150,
