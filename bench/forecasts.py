@@ -1,6 +1,8 @@
-"""Score the forecasts on seeded synthetic series: `python -m bench.forecasts`.
+"""Score the forecasts: `python -m bench.forecasts [FOLDER]`.
 
-Each series is simulated in steps of ten minutes and reduced to two-hour steps, as the history does. The model sees the
+FOLDER has real series; see bench/forecasts_nab.py. Without it, the series are synthetic and seeded.
+
+Each of those is simulated in steps of ten minutes and reduced to two-hour steps, as in the history. The model sees the
 first part, and is scored on what follows. Change the model only against `--tuning`, which uses other seeds.
 """
 
@@ -9,10 +11,13 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 
-from matriarch.insights.forecast.backtest import predict_with_interval, straight_line
+from bench import forecasts_nab
+from matriarch.insights.forecast.backtest import predict_with_interval
+from matriarch.insights.forecast.baselines import straight_line
 from matriarch.insights.forecast.model import DAY, WEEK, Values
 
 TUNING_SEEDS = range(30)
@@ -120,7 +125,15 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tuning", action="store_true", help="use the tuning seeds instead of the held-out ones")
     parser.add_argument("--days", type=int, choices=range(4, 32), default=28, metavar="4..31", help="of history")
+    parser.add_argument("folder", nargs="?", type=Path, help="CSV files of NAB, and their windows.json")
     arguments = parser.parse_args()
+    if arguments.folder:
+        try:
+            recordings = forecasts_nab.read_folder(arguments.folder)
+        except (OSError, ValueError) as error:
+            parser.error(f"cannot read the series in {arguments.folder}: {error}")
+        forecasts_nab.print_scores(recordings)
+        return
     print("| Series | Next day | Next week | Next day, against the last day's line ", end="")
     print("| In the interval: day | In the interval: week |")
     print("|---|---|---|---|---|---|")

@@ -10,6 +10,7 @@ import pytest
 
 from matriarch.common.documents import from_document
 from matriarch.common.forecast import FORECAST_PATH, Forecasts
+from matriarch.common.insights import MetricPoint
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Usage
 from matriarch.monitor.volume import volume_usage
 from tests.forecasts.history import write_past
@@ -55,3 +56,15 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
     _, report = await monitor.get("/v1/report")
     assert ("sequence-forecast", "critical") in [(each["id"], each["severity"]) for each in report["findings"]]
     assert "numpy" not in await asyncio.to_thread(Path(f"/proc/{monitor.process.pid}/maps").read_text)
+
+
+async def test_a_new_cluster_reports_a_volume_that_is_filling(primary, start_monitor):
+    (used, size), now = volume_usage(str(primary.paths.volume)), time.time()
+    with closing(HistoryStore(primary.paths.volume / "monitor" / "history.db")) as store:
+        for ago in range(1500, 0, -60):
+            earlier = round(used - (size - used) * ago / (8 * HOUR))
+            store.record_metrics(MetricPoint(now - ago, primary.instance, volume_used_bytes=earlier, volume_bytes=size))
+    monitor = start_monitor(primary)
+    _, document = await monitor.get(FORECAST_PATH)
+    assert [(each["id"], each["severity"]) for each in document["findings"]] == [("disk-forecast", "critical")]
+    assert (await monitor.scrape()).value("matriarch_forecast_volume_full_seconds") == pytest.approx(8 * HOUR, rel=0.2)

@@ -7,8 +7,8 @@ from matriarch.cli.terminal import table
 from matriarch.common.forecast import Forecast, Forecasts, days_text
 from matriarch.common.progress import size
 
-_HEAD = ("RESOURCE", "NOW", "LIMIT", "IN 24 H (90% INTERVAL)", "ERROR", "LIMIT REACHED")
-_LEGEND = "ERROR is the mean error of one-day forecasts that were back-tested on this history."
+_HEAD = ("RESOURCE", "NOW", "LIMIT", "IN 24 H (90% INTERVAL)", "METHOD", "ERROR", "LIMIT REACHED")
+_LEGEND = "METHOD won a back-test of one-day forecasts on this history, and ERROR is its mean error there."
 
 
 def format_forecasts(result: Forecasts) -> str:
@@ -30,6 +30,7 @@ def _row(forecast: Forecast) -> tuple[str, ...]:
         amount(forecast.current),
         "-" if forecast.limit is None else amount(forecast.limit),
         f"{amount(day.value)} ({amount(day.lower)} to {amount(day.upper)})",
+        forecast.backtest.method,
         amount(forecast.backtest.error),
         _limit_reached(forecast),
     )

@@ -42,4 +42,7 @@ def _build(kind: Any, value: Any) -> Any:
         return kind(**{hints[key][0]: _build(hints[key][1], item) for key, item in value.items() if key in hints})
     if typing.get_origin(kind) is tuple:
         return tuple(_build(typing.get_args(kind)[0], item) for item in value)
+    options = typing.get_args(kind)
+    if value is not None and options[1:] == (type(None),):  # `X | None`
+        return _build(options[0], value)
     return value

@@ -26,13 +26,25 @@ class Estimate:
 
 @dataclass(frozen=True, slots=True)
 class Backtest:
-    """How well the model predicted the next 24 hours from earlier parts of the same history."""
+    """How well the chosen method predicted the next 24 hours from earlier parts of the same history."""
 
     runs: int
     error: float
     """The mean absolute error, in the unit of the forecast."""
     straight_line_error: float
     """The same for a least-squares line."""
+    method: str = "model"
+    """The winner: `model`, `usual-day`, `usual-week`, `recent-level` or `usual-growth`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Growth:
+    """Growth that is going on now, and is not a daily routine."""
+
+    per_second: float
+    lasted_seconds: float
+    limit_seconds: float | None = None
+    """When this rate reaches the limit, if it does within a day."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +76,7 @@ class Forecast:
     """How far ahead the limit was looked for."""
     curve: Curve
     limit_seconds: float | None = None
-    """When the prediction reaches the limit. None means not within the horizon."""
+    """When the prediction or the current growth reaches the limit. None means not within the horizon."""
     earliest_limit_seconds: float | None = None
     """When the upper bound does."""
     latest_limit_seconds: float | None = None
@@ -94,6 +106,8 @@ class Forecasts:
     anomalies: tuple[Anomaly, ...] = ()
     findings: tuple[Finding, ...] = ()
     notes: tuple[str, ...] = ()
+    volume_growth: Growth | None = None
+    """In bytes. Unlike the disk forecast, it needs only 20 minutes of history."""
 
     @property
     def disk(self) -> Forecast | None:
@@ -103,5 +117,7 @@ class Forecasts:
 
 def days_text(seconds: float) -> str:
     """Format a lead time no more precisely than a forecast can know it."""
+    if 0 < seconds < 3000:
+        return f"{max(round(seconds / 600), 1) * 10} min"
     hours = round(seconds / 3600)
     return f"{hours} h" if hours < 48 else f"{round(hours / 24)} days"

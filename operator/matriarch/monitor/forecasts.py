@@ -14,7 +14,7 @@ from typing import Any
 
 from matriarch.common.errors import MatriarchError
 from matriarch.common.exposition import Metrics
-from matriarch.insights.forecast import short_history_note
+from matriarch.insights.forecast import may_fill_soon, short_history_note
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.analysis import Analyses, read_outcome
 from matriarch.monitor.cache import Cached
@@ -45,7 +45,14 @@ class LatestForecasts:
     async def add_metrics(self, metrics: Metrics) -> None:
         outcome = await self._outcome.latest(0)
         with contextlib.suppress(MatriarchError):
-            for forecast in read_outcome(outcome)["forecasts"] if outcome else ():
+            document = read_outcome(outcome) if outcome else {}
+            if (seconds := (document.get("volumeGrowth") or {}).get("limitSeconds")) is not None:
+                metrics.add(
+                    "matriarch_forecast_volume_full_seconds",
+                    "Time until the volume is full at its current rate of growth, if that is within a day.",
+                    seconds,
+                )
+            for forecast in document.get("forecasts", ()):
                 labels = {name: forecast[name] for name in ("resource", "subject")} | {"datname": forecast["database"]}
                 seconds = forecast["limitSeconds"]
                 metrics.add(
@@ -63,7 +70,8 @@ class LatestForecasts:
 
     async def _compute(self) -> bytes:
         now = time.time()
-        if note := await asyncio.to_thread(short_history_note, self._history, now):  # This needs no child.
+        note = await asyncio.to_thread(short_history_note, self._history, now)
+        if note and not await asyncio.to_thread(may_fill_soon, self._history, now):  # needs no child
             empty = {"time": now, "forecasts": [], "anomalies": [], "findings": [], "notes": [note]}
             return json.dumps({"document": empty}).encode()
         return await self._analyses.run("forecast")

@@ -108,11 +108,10 @@ async def _decide(state: _Round, settings: Autoscaling, monitor: Monitor, env: E
             await _adjust_requests(state, week, env, apply=settings.resources == "Apply")
 
 
-async def _forecast(monitor: Monitor) -> float | None:
+async def _forecast(monitor: Monitor) -> Forecasts:
     with suppress(Unavailable):  # the threshold still applies
-        if disk := (await monitor.read(Forecasts, FORECAST_PATH, FORECAST_TIMEOUT)).disk:
-            return disk.next_day.value
-    return None
+        return await monitor.read(Forecasts, FORECAST_PATH, FORECAST_TIMEOUT)
+    return Forecasts(0)
 
 
 async def _claims(cluster: DatabaseCluster, env: Env) -> dict[str, Claim]:
@@ -121,17 +120,19 @@ async def _claims(cluster: DatabaseCluster, env: Env) -> dict[str, Claim]:
 
 
 def _grow_volumes(
-    state: _Round, settings: StorageAutoscaling, history: History, forecast: float | None, claims: dict[str, Claim]
+    state: _Round, settings: StorageAutoscaling, history: History, forecasts: Forecasts, claims: dict[str, Claim]
 ) -> None:
     cluster, grown_at = state.cluster, parse_time(state.status.get("grownAt"))
     requested, current = int(quantity(cluster.spec.storage.size)), {i.name for i in cluster.status.instance_statuses}
+    disk, growth = forecasts.disk, forecasts.volume_growth
     usages = [
         volume.VolumeUsage(
             instance=point.instance,
             capacity_bytes=max(point.volume_bytes, int(requested * 0.9)),  # the point may predate an expansion
             used_bytes=point.volume_used_bytes or 0,
             inactive_slot_bytes=point.inactive_slot_bytes or 0,
-            forecast_bytes=forecast if point.instance == cluster.status.primary else None,
+            forecast_bytes=disk.next_day.value if disk and point.instance == cluster.status.primary else None,
+            growth_per_second=growth.per_second if growth else 0,
         )
         for point in {p.instance: p for p in history.points if p.instance in current}.values()
         if point.volume_bytes

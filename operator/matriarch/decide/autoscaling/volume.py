@@ -14,6 +14,7 @@ from matriarch.decide.cluster.volume_growth import Expansion
 
 GIB = 1 << 30
 MIN_STEP = 1.2
+MAX_BURST_STEP = 2
 HEADROOM = 0.85  # after an expansion, the expected use is at most this part of the threshold
 
 
@@ -24,6 +25,7 @@ class VolumeUsage:
     used_bytes: int
     inactive_slot_bytes: int = 0  # WAL that only an inactive replication slot retains
     forecast_bytes: float | None = None  # in 24 hours
+    growth_per_second: float = 0  # of growth that is going on now
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,14 +61,21 @@ def next_size(
     if since_growth is not None and since_growth < policy.cooldown:
         return Obstacle("CoolingDown", f"{evidence}. The volumes grow again after the cooldown.")
     wanted = max(requested * MIN_STEP, _needed(worst) / (policy.threshold * HEADROOM))
+    if _trusts_forecast(worst):
+        # The new size should last through the cooldown. But the growth can end at any time, and volumes never shrink.
+        after_cooldown = worst.used_bytes + worst.growth_per_second * policy.cooldown.total_seconds()
+        wanted = max(wanted, min(after_cooldown / HEADROOM, requested * MAX_BURST_STEP))
     return Change(min(-(-int(wanted) // GIB) * GIB, policy.max_bytes), f"{evidence}.")
 
 
 def _needed(usage: VolumeUsage) -> float:
-    """A forgotten slot would fill any volume. While its WAL is a large part of the use, it also bends the forecast."""
     own = usage.used_bytes - usage.inactive_slot_bytes
-    trusts_forecast = usage.inactive_slot_bytes < usage.used_bytes / 20
-    return max(own, usage.forecast_bytes or 0) if trusts_forecast else own
+    return max(own, usage.forecast_bytes or 0) if _trusts_forecast(usage) else own
+
+
+def _trusts_forecast(usage: VolumeUsage) -> bool:
+    """A forgotten slot would fill any volume. While its WAL is a large part of the use, it also bends the forecast."""
+    return usage.inactive_slot_bytes < usage.used_bytes / 20
 
 
 def _slot_obstacle(usages: list[VolumeUsage], policy: GrowthPolicy) -> Obstacle | None:

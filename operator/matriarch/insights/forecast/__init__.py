@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.insights.history import DAY, HistoryStore
+from matriarch.insights.history import DAY, HOUR, HistoryStore
 
 MIN_HISTORY_SECONDS = 4 * DAY
 
@@ -13,3 +13,14 @@ def short_history_note(store: HistoryStore, now: float) -> str | None:
     if seconds >= MIN_HISTORY_SECONDS:
         return None
     return f"Forecasts need {MIN_HISTORY_SECONDS // DAY} days of history, and there are {seconds / DAY:.1f}."
+
+
+def may_fill_soon(store: HistoryStore, now: float) -> bool:
+    """Whether a volume has lately grown enough for `growth.current_growth` to be worth a child process."""
+    lowest: dict[str, int] = {}
+    for point in store.metrics(2 * HOUR, now).points:
+        if (used := point.volume_used_bytes) is not None and point.volume_bytes:
+            lowest[point.instance] = min(used, lowest.get(point.instance, used))
+            if used - lowest[point.instance] > (point.volume_bytes - used) / 100:
+                return True
+    return False

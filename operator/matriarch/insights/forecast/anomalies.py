@@ -1,9 +1,9 @@
-"""Flag latency and errors that are far above what is usual for the time of day. Pure."""
+"""Flag latency and errors that are far above what is usual for the time of day, and rare for the whole week. Pure."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from statistics import median
 from typing import Literal, NamedTuple
 
@@ -12,6 +12,9 @@ from matriarch.common.insights import History, MetricPoint
 from matriarch.insights.history import DAY, HOUR
 
 WINDOW_SECONDS = 900
+STEP_SECONDS = 1800
+MIN_LATENCY_INCREASE = 5.0  # ms
+_INCIDENT_SECONDS = 6 * HOUR  # on each side of its peak
 _MIN_MINUTES = 10
 _MIN_BASELINE = 12  # steps of 30 minutes, which takes three days
 _DEVIATIONS = 6 * 1.4826  # six standard deviations, in median absolute deviations
@@ -24,26 +27,24 @@ class _Metric(NamedTuple):
 
 
 _METRICS = (
-    _Metric("latency", lambda point: point.mean_query_ms, 5.0),
+    _Metric("latency", lambda point: point.mean_query_ms, MIN_LATENCY_INCREASE),
     _Metric("errors", lambda point: point.errors_per_second, 0.1),
 )
 
 
 def find_anomalies(recent: History, week: History, now: float) -> Iterator[Anomaly]:
-    """Compare each instance's median minute with the busiest instance at the same time on earlier days.
+    """Compare each instance's median minute with the busiest instance in the week before.
 
     `recent` has steps of a minute, and `week` of 30 minutes.
     """
     for metric in _METRICS:
-        baseline = _same_time_of_day(week, metric, now)
-        if len(baseline) < _MIN_BASELINE:
+        steps: dict[float, float] = {}
+        for point in week.points:
+            if (value := metric.read(point)) is not None:
+                steps[point.time] = max(value, steps.get(point.time, 0))
+        if (bounds := usual_and_threshold(steps, now, metric.min_increase)) is None:
             continue
-        usual = median(baseline)
-        threshold = max(
-            usual + _DEVIATIONS * median(abs(value - usual) for value in baseline),
-            2 * baseline[len(baseline) * 9 // 10],  # A nightly job may fill only one of the steps.
-            usual + metric.min_increase,
-        )
+        usual, threshold = bounds
         minutes: dict[str, list[float]] = defaultdict(list)
         for point in recent.points:
             if point.time >= now - WINDOW_SECONDS and (value := metric.read(point)) is not None:
@@ -53,11 +54,27 @@ def find_anomalies(recent: History, week: History, now: float) -> Iterator[Anoma
                 yield Anomaly(metric.name, instance, round(median(values), 3), round(usual, 3), round(threshold, 3))
 
 
-def _same_time_of_day(week: History, metric: _Metric, now: float) -> list[float]:
-    """Return the sorted values within an hour of this time of day."""
-    values: dict[float, float] = {}
-    for point in week.points:
-        days, offset = divmod(now - point.time - week.step_seconds / 2 + HOUR, DAY)
-        if days >= 1 and offset < 2 * HOUR and (value := metric.read(point)) is not None:
-            values[point.time] = max(value, values.get(point.time, 0))
-    return sorted(values.values())
+def usual_and_threshold(steps: Mapping[float, float], now: float, min_increase: float) -> tuple[float, float] | None:
+    """`steps` has the last week's values by the start of their step. Return None if it has too few."""
+    present = now - now % STEP_SECONDS
+    around = (present - day * DAY + step * STEP_SECONDS for day in range(1, 8) for step in range(-2, 2))
+    baseline = sorted(steps[start] for start in around if start in steps)
+    if len(baseline) < _MIN_BASELINE:
+        return None
+    usual = median(baseline)
+    unusual = max(
+        usual + _DEVIATIONS * median(abs(value - usual) for value in baseline),
+        1.5 * baseline[len(baseline) * 9 // 10],  # A nightly job may fill only one of the steps.
+        usual + min_increase,
+    )
+    began = present - STEP_SECONDS
+    while steps.get(began - STEP_SECONDS, 0) > unusual:  # An anomaly that lasts must not become its own precedent.
+        began -= STEP_SECONDS
+    return usual, max(unusual, _record({start: value for start, value in steps.items() if start < began}))
+
+
+def _record(steps: Mapping[float, float]) -> float:
+    """Return the highest value, but do not let one incident hide all smaller ones for a week."""
+    worst = max(steps, key=steps.__getitem__, default=0)
+    others = max((value for start, value in steps.items() if abs(start - worst) > _INCIDENT_SECONDS), default=0)
+    return min(steps.get(worst, 0), 3 * others)

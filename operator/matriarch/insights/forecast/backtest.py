@@ -1,18 +1,31 @@
-"""Measure the model's error on the series' own past, and derive the prediction interval from it. Pure."""
+"""Choose the method that predicted the series' own past best, and derive the interval from its errors. Pure."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 import numpy as np
 
 from matriarch.common.forecast import Backtest
+from matriarch.insights.forecast import baselines
 from matriarch.insights.forecast.model import DAY, Values, predict
 
 MIN_RUNS = 4
 MAX_RUNS = 24
 COVERAGE = 0.9
 _MIN_TRAINING = 2 * DAY
+_REQUIRED_LEAD = 1.1  # over the first method, because a smaller lead in so few runs is often chance
+
+Methods = Mapping[str, Callable[[Values, int], Values]]
+LEVEL_METHODS: Methods = {
+    "usual-day": baselines.usual_day,
+    "usual-week": baselines.usual_week,
+    "recent-level": baselines.recent_level,
+    "model": partial(predict, accumulates=False),
+}
+GROWTH_METHODS: Methods = {"usual-growth": baselines.usual_growth, "model": partial(predict, accumulates=True)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,12 +34,6 @@ class Prediction:
     margins: Values
     """Half the width of the interval at each step."""
     backtest: Backtest
-
-
-def straight_line(series: Values, steps: int) -> Values:
-    """Continue the least-squares line through the series."""
-    known = np.flatnonzero(~np.isnan(series))
-    return np.polyval(np.polyfit(known, series[known], 1), np.arange(len(series), len(series) + steps)).astype(float)
 
 
 def predict_with_interval(series: Values, steps: int, *, accumulates: bool) -> Prediction | None:
@@ -42,10 +49,16 @@ def predict_with_interval(series: Values, steps: int, *, accumulates: bool) -> P
     days = len(origins) / DAY
     origins = origins[:: -(-len(origins) // MAX_RUNS)]
     actual = np.array([series[origin : origin + DAY] for origin in origins])
-    errors = np.abs(actual - [predict(series[:origin], DAY, accumulates=accumulates) for origin in origins])
-    line_errors = np.abs(actual - [straight_line(series[:origin], DAY) for origin in origins])
-    backtest = Backtest(len(origins), float(np.nanmean(errors)), float(np.nanmean(line_errors)))
-    return Prediction(predict(series, steps, accumulates=accumulates), _margins(errors, days, steps), backtest)
+
+    def errors_of(method: Callable[[Values, int], Values]) -> Values:
+        return np.asarray(np.abs(actual - [method(series[:origin], DAY) for origin in origins]))
+
+    methods = GROWTH_METHODS if accumulates else LEVEL_METHODS
+    errors, first = {name: errors_of(method) for name, method in methods.items()}, next(iter(methods))
+    means = {name: float(np.nanmean(each)) for name, each in errors.items()}
+    best = min(means, key=lambda name: means[name] * (1 if name == first else _REQUIRED_LEAD))
+    backtest = Backtest(len(origins), means[best], float(np.nanmean(errors_of(baselines.straight_line))), best)
+    return Prediction(methods[best](series, steps), _margins(errors[best], days, steps), backtest)
 
 
 def _margins(errors: Values, days: float, steps: int) -> Values:

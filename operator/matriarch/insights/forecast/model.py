@@ -6,6 +6,9 @@ A series has one value per two hours, and NaN where samples are missing. Its par
    such as a drop after a vacuum or a bulk load.
 2. Holt's exponential smoothing follows the level and the trend of what remains.
 3. Jumps that recur are continued at their past intervals. A single jump only moves the level.
+
+Only a series that accumulates has jumps. In one that does not, such as connections, a sharp change is part of a cycle
+or a spike, and spikes are removed before the smoothing.
 """
 
 from __future__ import annotations
@@ -35,22 +38,23 @@ class Jump(NamedTuple):
 def predict(series: Values, steps: int, *, accumulates: bool) -> Values:
     """Return the next `steps` values. If the series `accumulates`, as used bytes do, a jump is taken to last."""
     known = np.flatnonzero(~np.isnan(series))
-    cycles, unexplained = _fit_cycles(series, known, len(series) + steps)
-    jumped = np.concatenate(([0.0], np.cumsum(unexplained * accumulates)))
+    if not accumulates:
+        series = np.minimum(series, np.sort(series[known])[-3])  # One spike, in up to two steps, is no cycle.
+    cycles, unexplained = _fit_cycles(series, known, len(series) + steps, has_jumps=accumulates)
+    jumped = np.concatenate(([0.0], np.cumsum(unexplained)))
     past = np.arange(len(series))
     remainder = np.interp(past, known, series[known] - cycles[known] - jumped)
+    if not accumulates:
+        remainder[4:] = np.median(np.lib.stride_tricks.sliding_window_view(remainder, 5), axis=1)
     smooth = np.concatenate((remainder, _extrapolate(remainder, steps))) + cycles
     prediction: Values = smooth[len(series) :] + jumped[-1]
-    recent = unexplained[-3:]
-    if accumulates and recent.min() > recent.max() / 4:  # Six hours of jumps are a new trend, as when WAL piles up.
-        prediction += np.median(recent) * np.arange(1, steps + 1)
-    jumps = _group_jumps(known[1:], unexplained) if accumulates else []
+    jumps = _group_jumps(known[1:], unexplained)
     for sign in (-1, 1):
         prediction += _continue_jumps([jump for jump in jumps if jump.size * sign > 0], smooth, len(series))
     return np.maximum(prediction, 0)
 
 
-def _fit_cycles(series: Values, known: Indexes, length: int) -> tuple[Values, Values]:
+def _fit_cycles(series: Values, known: Indexes, length: int, *, has_jumps: bool) -> tuple[Values, Values]:
     """Return the cycles for `length` steps, and for each change between known values the part that is a jump."""
     steps = np.arange(length)
     columns = [steps, *(steps % DAY == phase for phase in range(DAY))]
@@ -68,6 +72,8 @@ def _fit_cycles(series: Values, known: Indexes, length: int) -> tuple[Values, Va
         return np.linalg.solve(weighted @ design + ridge, weighted @ changes).astype(float)
 
     weights = np.ones(len(changes))
+    if not has_jumps:
+        return basis[:, 1:] @ solve(weights)[1:], np.zeros(len(changes))
     for _ in range(8):  # Reweighting approaches Huber's regression, which jumps hardly affect.
         misfit = np.abs(changes - design @ solve(weights))
         weights = 1 / np.maximum(misfit, np.median(misfit) + tiny)
@@ -111,7 +117,7 @@ def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
         return none
     large = np.quantile([abs(jump.size) for jump in jumps], 0.75)
     jumps = [jump for jump in jumps if abs(jump.size) >= large / 4]
-    if len(jumps) < 2:
+    if len(jumps) < (3 if jumps[0].size > 0 else 2):  # Two imports are no reason to warn of a third.
         return none
     steps, sizes = np.array([jump.step for jump in jumps]), np.array([jump.size for jump in jumps])
     # A scheduled job recurs after some time, and autovacuum after some growth. The more regular measure is used.

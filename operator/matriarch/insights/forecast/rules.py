@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from matriarch.common.forecast import Anomaly, Forecast, Resource, days_text
+from matriarch.common.forecast import Anomaly, Forecast, Growth, Resource, days_text
 from matriarch.common.insights import Finding, Severity
-from matriarch.insights.history import DAY
+from matriarch.insights.history import DAY, HOUR
+
+CRITICAL_GROWTH_SECONDS = 12 * HOUR
 
 
 class _Rule(NamedTuple):
@@ -63,7 +65,7 @@ def forecast_finding(forecast: Forecast) -> Finding | None:
         rule.id,
         severity,
         forecast.subject,
-        f"{rule.event.format(forecast.subject)} {f'in about {days_text(seconds)}' if seconds else 'at any time'}",
+        f"{rule.event.format(forecast.subject)} {_when(seconds)}",
         rule.fix,
         evidence={
             f"current{unit}": round(forecast.current),
@@ -75,6 +77,32 @@ def forecast_finding(forecast: Forecast) -> Finding | None:
         },
         database=forecast.database,
     )
+
+
+def volume_growth_finding(instance: str, used: float, size: float, growth: Growth) -> Finding | None:
+    """Report a volume that its current growth fills within a day."""
+    seconds, rule = growth.limit_seconds, _RULES["disk"]
+    if seconds is None:
+        return None
+    is_critical = seconds <= max(CRITICAL_GROWTH_SECONDS, growth.lasted_seconds)
+    return Finding(
+        rule.id,
+        "critical" if is_critical else "warning",
+        instance,
+        f"{rule.event.format(instance)} {_when(seconds)} if it keeps growing as it does now",
+        rule.fix,
+        evidence={
+            "currentBytes": round(used),
+            "limitBytes": round(size),
+            "expectedInSeconds": seconds,
+            "hourlyGrowthBytes": round(growth.per_second * HOUR),
+            "growingForSeconds": round(growth.lasted_seconds),
+        },
+    )
+
+
+def _when(seconds: float) -> str:
+    return f"in about {days_text(seconds)}" if seconds else "at any time"
 
 
 def anomaly_finding(anomaly: Anomaly) -> Finding:

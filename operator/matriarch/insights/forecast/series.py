@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from matriarch.common.forecast import Resource
-from matriarch.common.insights import MetricPoint
-from matriarch.insights.history import RETENTION_SECONDS, HistoryStore, Key, Usage
+from matriarch.common.insights import History, MetricPoint
+from matriarch.insights.forecast.growth import Samples
+from matriarch.insights.history import DAY, HOUR, RETENTION_SECONDS, HistoryStore, Key, Usage
 
 STEP_SECONDS = 7200
 MAX_SEQUENCES = 5
 TRANSACTION_ID_LIMIT = 2**31 - 3_000_000  # PostgreSQL refuses writes from this age on.
 _RECENT_SECONDS = 3600
+
+_Read = Callable[[MetricPoint], float | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +29,8 @@ class Series:
     ceiling: float | None = None
     """A value at which PostgreSQL itself is expected to end the growth."""
     database: str | None = None
+    samples: Samples | None = None
+    """The same series at the finest steps, if it accumulates."""
 
 
 def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Series]:
@@ -32,22 +38,31 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
 
     A volume belongs to one instance. The other series take the highest value of all, so a failover does not break them.
     """
-    points, recent = store.metrics(RETENTION_SECONDS, now).points, store.metrics(_RECENT_SECONDS, now).points
+    periods = (_RECENT_SECONDS, 3 * HOUR, DAY, 5 * DAY, RETENTION_SECONDS)
+    histories = [store.metrics(seconds, now) for seconds in periods]
+    points, recent = histories[-1].points, histories[0].points
     latest = next((point for point in reversed(recent) if point.instance == instance), None)
     if latest is None:
         return
-    own, limits = [point for point in points if point.instance == instance], store.limits()
+    limits = store.limits()
     present = int(now // STEP_SECONDS)
 
     def until_now(values: dict[int, float], current: float) -> dict[int, float]:
         return {**values, present: current}  # The mean of the open step would hide a recent jump.
 
+    def accumulating(
+        resource: Resource, read: _Read, current: float, limit: float | None, ceiling: float | None = None
+    ) -> Series:
+        subject, values = instance if resource == "disk" else "server", until_now(_by_step(points, read), current)
+        return Series(resource, subject, values, limit, ceiling, samples=_finest(histories, read))
+
+    def own(read: _Read) -> _Read:
+        return lambda point: read(point) if point.instance == instance else None
+
     if (used := latest.volume_used_bytes) is not None:
-        values = _by_step(own, lambda point: point.volume_used_bytes)
-        yield Series("disk", instance, until_now(values, used), latest.volume_bytes)
+        yield accumulating("disk", own(lambda point: point.volume_used_bytes), used, latest.volume_bytes)
     elif (size := latest.database_bytes) is not None:
-        values = _by_step(own, lambda point: point.database_bytes)
-        yield Series("database-size", "server", until_now(values, size), None)
+        yield accumulating("database-size", own(lambda point: point.database_bytes), size, None)
     if latest.connections is not None:
         allowed = limits.allowed_connections if limits else latest.max_connections
         values = {present: latest.connections, **_by_step(points, lambda point: point.connections)}
@@ -56,19 +71,37 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
         # As for the finding `wraparound`, autovacuum counts as working until the age is well past its threshold.
         is_freezing = age < min(1.25 * limits.freeze_max_age, 1.5e9)
         ceiling = max(limits.freeze_max_age, age) if is_freezing else None
-        values = _by_step(points, lambda point: point.transaction_id_age)
-        yield Series("transaction-ids", "server", until_now(values, age), TRANSACTION_ID_LIMIT, ceiling)
+        yield accumulating(
+            "transaction-ids", lambda point: point.transaction_id_age, age, TRANSACTION_ID_LIMIT, ceiling
+        )
     for (database, name), usages in _most_urgent(store.sequences(), now - _RECENT_SECONDS - STEP_SECONDS):
         values = {start // STEP_SECONDS: usage.used for start, usage in usages.items()}
         last = usages[max(usages)]
-        yield Series("sequence", name, until_now(values, last.used), last.limit, database=database)
+        samples = _as_samples({min(start + STEP_SECONDS, now): usage.used for start, usage in usages.items()})
+        yield Series("sequence", name, until_now(values, last.used), last.limit, database=database, samples=samples)
 
 
-def _by_step(points: Iterable[MetricPoint], read: Callable[[MetricPoint], float | None]) -> dict[int, float]:
+def _finest(histories: Sequence[History], read: _Read) -> Samples:
+    """Take each period from the first history that has it. A step's mean stands at its middle."""
+    values: dict[float, float] = {}
+    for history in histories:
+        seconds, covered_from = history.step_seconds, min(values, default=math.inf)
+        for step, value in _by_step(history.points, read, seconds).items():
+            if (step + 1) * seconds <= covered_from:
+                values[(step + 0.5) * seconds] = value
+    return _as_samples(values)
+
+
+def _as_samples(values: Mapping[float, float]) -> Samples:
+    times = sorted(values, reverse=True)
+    return Samples([times[0] - time for time in times], [values[time] for time in times])
+
+
+def _by_step(points: Iterable[MetricPoint], read: _Read, seconds: float = STEP_SECONDS) -> dict[int, float]:
     values: dict[int, float] = {}
     for point in points:
         if (value := read(point)) is not None:
-            step = int(point.time // STEP_SECONDS)
+            step = int(point.time // seconds)
             values[step] = max(value, values.get(step, 0))
     return values
 

@@ -1,3 +1,4 @@
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -34,6 +35,9 @@ def usage(capacity, used, slot=0, forecast=None):
         (usage(50, 39), None, None),
         (usage(50, 40), None, 60 * GIB),
         (usage(50, 30, forecast=60), 7, 89 * GIB),
+        (replace(usage(40, 20), growth_per_second=GIB), None, None),
+        (replace(usage(40, 32), growth_per_second=4 * GIB / 3600), None, 66 * GIB),
+        (replace(usage(40, 32), growth_per_second=GIB), None, 80 * GIB),
         (usage(90, 85), None, 100 * GIB),
         (usage(100, 85), None, "MaxSizeReached"),
         (usage(50, 45), 5, "CoolingDown"),

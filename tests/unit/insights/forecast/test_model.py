@@ -21,7 +21,6 @@ GROWTH = 1000 + STEPS + 5 * np.sin(2 * np.pi * STEPS / DAY) + NOISE
         pytest.param(GROWTH - 500 * (STEPS >= 14 * DAY), id="one deletion"),
         pytest.param(GROWTH - 30 * ((STEPS + 15) // 40), id="regular vacuum"),
         pytest.param(GROWTH - 30 * np.minimum(STEPS // 20, 5), id="vacuum has stopped"),
-        pytest.param(GROWTH + 20 * np.maximum(STEPS - 15 * DAY + 5, 0), id="WAL piles up"),
         pytest.param(np.zeros(len(STEPS)), id="constant"),
     ],
 )

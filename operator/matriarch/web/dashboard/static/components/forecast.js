@@ -20,6 +20,7 @@ export function forecastCard(forecast) {
       ["Now", limit == null ? amount(current) : `${amount(current)} of ${amount(limit)}`],
       ["Limit reached", limit != null && limitReached(forecast)],
       ["In 24 hours", `${amount(nextDay.value)} (90%: ${amount(nextDay.lower)} to ${amount(nextDay.upper)})`],
+      ["Method", format.words(backtest.method ?? "model")],
       ["Back-tested error", `${amount(backtest.error)} (straight line: ${amount(backtest.straightLineError)})`],
       ["History", format.seconds(historySeconds)],
     ]),

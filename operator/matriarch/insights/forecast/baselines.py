@@ -1,0 +1,50 @@
+"""Simple predictions that compete with the model. Each takes a series whose last value is known. Pure."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from matriarch.insights.forecast.model import DAY, WEEK, Values
+
+
+def usual_day(series: Values, steps: int) -> Values:
+    """Repeat the median day of the last week at the level of the last day, but predict no new record."""
+    day = _median_cycle(series[-WEEK:], DAY)
+    shifted = day + _median(series[-DAY:] - day)
+    return np.resize(np.clip(shifted, 0, np.nanmax(series[-WEEK:])), steps)
+
+
+def usual_week(series: Values, steps: int) -> Values:
+    return np.resize(_median_cycle(series, WEEK), steps)
+
+
+def recent_level(series: Values, steps: int) -> Values:
+    return np.full(steps, _median(series[-DAY:]))
+
+
+def usual_growth(series: Values, steps: int) -> Values:
+    """Add the changes of the last week's median day to the last value."""
+    known = np.flatnonzero(~np.isnan(series))
+    week = np.interp(np.arange(len(series)), known, series[known])[-WEEK - 1 :]
+    changes = _median_cycle(np.diff(week), DAY)
+    # Growth that comes at a different hour each day is missing from the medians of the steps.
+    changes += (_median(week[DAY:] - week[:-DAY]) - changes.sum()) / DAY
+    return np.asarray(np.maximum(series[-1] + np.cumsum(np.resize(changes, steps)), 0))
+
+
+def straight_line(series: Values, steps: int) -> Values:
+    """Continue the least-squares line through the series."""
+    known = np.flatnonzero(~np.isnan(series))
+    return np.polyval(np.polyfit(known, series[known], 1), np.arange(len(series), len(series) + steps)).astype(float)
+
+
+def _median_cycle(series: Values, period: int) -> Values:
+    """Return the median at each step of the next cycle. A step without samples gets the median of all."""
+    cycles = np.concatenate((np.full(-len(series) % period, np.nan), series)).reshape(-1, period)
+    ordered, counts, phases = np.sort(cycles, axis=0), np.isfinite(cycles).sum(axis=0), np.arange(period)
+    medians = (ordered[(counts - 1) // 2, phases] + ordered[counts // 2, phases]) / 2  # NaN is sorted last
+    return np.where(counts > 0, medians, _median(series))
+
+
+def _median(values: Values) -> float:
+    return float(np.median(values[~np.isnan(values)]))

@@ -1,0 +1,113 @@
+"""Tell from the finest samples whether growth is going on, recurs, or has ended. Pure.
+
+The predictions work on steps of two hours. They notice a runaway late, and continue an import that has finished.
+Urgent findings and the expansion of a volume, which cannot be undone, therefore depend on these checks.
+"""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+from collections.abc import Sequence
+from dataclasses import dataclass
+from statistics import fmean, median
+
+from matriarch.common.forecast import Growth
+from matriarch.insights.history import DAY, HOUR
+
+_WINDOWS = (1200, 1800, 5400, 6 * HOUR, DAY)  # seconds; the longer ones find growth that comes in batches
+_PAUSES = (600, 1800, 2 * HOUR, 6 * HOUR)
+_MIN_RISE = 0.001  # of the limit within a window; less is noise
+_REPEATS = 3  # Growth recurs if it has happened this often.
+
+
+@dataclass(frozen=True, slots=True)
+class Samples:
+    """Unevenly spaced values, latest first. Ages are seconds before the latest sample."""
+
+    ages: Sequence[float]
+    values: Sequence[float]
+
+    def at(self, age: float) -> float:
+        older = bisect.bisect_right(self.ages, age)
+        if older == len(self.ages):
+            return self.values[-1]
+        share = (age - self.ages[older - 1]) / (self.ages[older] - self.ages[older - 1])
+        return self.values[older - 1] + share * (self.values[older] - self.values[older - 1])
+
+    def rate(self, age: float, seconds: float) -> float:
+        """Return the growth per second in the period of this length that ended at `age`."""
+        return (self.at(age) - self.at(age + seconds)) / seconds
+
+    def between(self, newest: float, oldest: float) -> Sequence[float]:
+        return self.values[bisect.bisect_left(self.ages, newest) : bisect.bisect_right(self.ages, oldest)]
+
+
+def current_growth(samples: Samples, limit: float | None) -> Growth | None:
+    """Return growth that has lasted for 15 minutes or more, has not ended, and is not a daily routine."""
+    growth = None
+    for window in _WINDOWS:
+        growth = _growth_within(samples, window, limit) or growth
+        if growth is not None and growth.limit_seconds is not None:
+            break
+    return growth
+
+
+def justified_daily_growth(samples: Samples, predicted: float) -> float:
+    """Return the `predicted` growth of the next day if the past shows such growth to recur, and otherwise less."""
+    rises = _daily_rises(samples)
+    if sum(is_large for is_large, _ in itertools.groupby(rise >= predicted / 2 for rise in rises)) >= _REPEATS:
+        return predicted  # It has come back after quiet days, as a weekly job does.
+    usual = min(rises[:_REPEATS], default=0)
+    justified = predicted if usual >= predicted / 2 else usual
+    return 0 if _has_ended(samples, justified / DAY, _REPEATS * DAY) else justified
+
+
+def _growth_within(samples: Samples, window: int, limit: float | None) -> Growth | None:
+    third, current = window / 3, samples.values[0]
+    if not all(samples.between(part * third, (part + 1) * third) for part in range(3)):
+        return None
+    rates = [samples.rate(part * third, third) for part in range(3)]
+    rate = median(rates)
+    is_sustained = min(rates) > fmean(rates) / 3 and rate * window > _MIN_RISE * (limit or current)
+    if not is_sustained or _has_ended(samples, rate, window):
+        return None
+    free = None if limit is None else max(limit - current, 0)
+    if _is_routine(samples, window, rate) and (free is None or sum(r >= free for r in _daily_rises(samples)[:7]) < 2):
+        return None
+    lasted = float(window)
+    while lasted < DAY and samples.rate(lasted, third) > rate / 2:
+        lasted += third
+    return Growth(rate, lasted, round(free / rate) if free is not None and free <= rate * DAY else None)
+
+
+def _is_routine(samples: Samples, window: int, rate: float) -> bool:
+    """Whether two of the last four days had half of this growth at about the same time."""
+    span = window + HOUR  # Older samples are means of 30 minutes, which spread a short rise.
+    rise = max(rate * window, samples.rate(0, span) * span)
+    similar_days = sum(
+        any(samples.rate(day + offset, span) * span >= rise / 2 for offset in (-HOUR, -HOUR / 2, 0, HOUR / 2))
+        for day in range(DAY, 5 * DAY, DAY)
+    )
+    return similar_days >= 2
+
+
+def _has_ended(samples: Samples, rate: float, lookback: int) -> bool:
+    """Whether growth at `rate` has now paused for over twice as long as in any pause after which it continued."""
+    for span in _PAUSES:
+        if 2 * span > lookback or len(samples.between(0, span)) < 2:
+            continue
+        paused = [abs(samples.rate(age, span)) < rate / 3 for age in range(0, lookback, span // 2)]
+        runs = [len(list(run)) for _, run in itertools.groupby(paused)]
+        if paused[0] and runs[0] > 2 * max(runs[2:-1:2], default=0):
+            return True
+    return False
+
+
+def _daily_rises(samples: Samples) -> list[float]:
+    """Return the largest rise within each period of 24 hours, latest first."""
+    rises = []
+    for age in range(0, int(samples.ages[-1]) - DAY + 1, DAY):
+        values = [samples.at(age), *samples.between(age, age + DAY), samples.at(age + DAY)]
+        rises.append(max(peak - value for peak, value in zip(itertools.accumulate(values, max), values, strict=True)))
+    return rises
