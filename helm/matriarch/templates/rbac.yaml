@@ -58,6 +58,10 @@ rules:
   - apiGroups: [""]
     resources: [pods, persistentvolumeclaims, services, configmaps, serviceaccounts]
     verbs: [get, list, watch, create, patch, delete]
+  # The error and security log reviews of a MaintenanceSchedule.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   - apiGroups: [batch]
     resources: [jobs]
     verbs: [get, list, watch, create, patch, delete]

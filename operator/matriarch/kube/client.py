@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +31,8 @@ Keep = Callable[[Object], Object | None]
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the CLI also runs on systems other than Linux
 _SOON = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
 _PAGE = 100  # objects per page of a list, which bounds the size of a response
+MAX_LINE_BYTES = 64 << 10
+_LOG_INACTIVITY = 60.0  # seconds; a dead connection looks like a quiet log
 _APPLY = "application/apply-patch+yaml"  # JSON is valid YAML
 _MERGE = "application/merge-patch+json"
 
@@ -290,6 +292,23 @@ class Kube:
             raise Unavailable(f"watch {path}: {e}") from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
             raise self._record_unavailable(f"watch {path}: {type(e).__name__} {e}".strip()) from e
+
+    async def log_lines(self, namespace: str, pod: str, query: Mapping[str, str]) -> AsyncGenerator[str]:
+        """Yield the lines of a container's log, each cut to MAX_LINE_BYTES. Raise ApiError or Unavailable."""
+        path = kind_named("Pod").path(namespace, pod, "log")
+        limits = aiohttp.ClientTimeout(total=None, connect=self._timeout, sock_read=_LOG_INACTIVITY)
+        try:
+            async with await self._send("GET", path, query=query, limits=limits) as response:
+                rest = b""
+                async for chunk in response.content.iter_any():
+                    *lines, rest = (rest + chunk).split(b"\n")
+                    rest = rest[:MAX_LINE_BYTES]
+                    for line in lines:
+                        yield line[:MAX_LINE_BYTES].decode(errors="replace")
+                if rest:
+                    yield rest.decode(errors="replace")
+        except (aiohttp.ClientError, OSError) as error:
+            raise Unavailable(f"GET {path}: {type(error).__name__} {error}".strip()) from error
 
     async def close(self) -> None:
         """Close all connections. Running watches end with an error."""

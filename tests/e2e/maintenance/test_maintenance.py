@@ -1,11 +1,14 @@
 """A MaintenanceSchedule and `matriarch maintain` on one PostgreSQL and one SQLite cluster, with real Jobs."""
 
+import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
 
+import asyncpg
 import pytest
 
 from dev.kubectl import condition, wait
@@ -141,6 +144,30 @@ def test_a_clean_up_sees_all_tenants_and_keeps_a_log_without_an_age(kubectl, nam
     assert shop.database().rows("SELECT DISTINCT name FROM deleted_by") == [("matriarch_as_cleanup",)]
     assert shop.database().value("SELECT count(*) FROM pg_roles WHERE rolname = 'matriarch_as_cleanup'") == 0
     assert maintain(shop, "--task", "old-data")["gains"] == {"rowsDeleted": 1}
+
+
+def test_the_log_reviews_cover_all_instances_and_the_pooler(kubectl, namespace):
+    shop = Cluster(kubectl, namespace, "shop")
+    shop.apply(instances=2, pooler={"instances": 1})
+    shop.wait_ready()
+    poolers = [pod["metadata"]["name"] for pod in kubectl.list("pod", namespace, "matriarch.dev/pooler-of=shop")]
+    for statement in ("DO $$ BEGIN RAISE 'card hunter2'; END $$", "TABLE pg_authid"):
+        with pytest.raises(asyncpg.PostgresError):
+            shop.database().execute(statement)
+    for pod in ("shop-1", "shop-2", poolers[0]):
+        address = kubectl.need("pod", pod, namespace)["status"]["podIP"]
+        with pytest.raises(asyncpg.PostgresError):
+            asyncio.run(asyncpg.connect(host=address, user="hunter2", password="x", database="app", ssl="require"))
+
+    report = maintain(shop, "--task", "error-log,security-review")
+    print(json.dumps(report, indent=1))
+    security, errors = ("\n".join(task["lines"]) for task in report["tasks"])
+    assert "hunter2" not in json.dumps(report)
+    assert "log-not-read" not in json.dumps(report)
+    assert re.search(r"^1 x P0001.* role app,", errors, re.M)
+    assert re.search(r"^1 x 42501.* role app,", security, re.M)
+    assert "P0001" not in security
+    assert all(re.search(f"x 28P01.* {pod},", security) for pod in ("shop-1", "shop-2", poolers[0]))
 
 
 def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubectl, namespace):

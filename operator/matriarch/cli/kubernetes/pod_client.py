@@ -1,10 +1,10 @@
-"""The API calls that only the command line makes: logs, port-forwarding, the Pod proxy and the server's version."""
+"""The API calls that only the command line makes: port-forwarding, the Pod proxy and the server's version."""
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 
 import aiohttp
@@ -14,10 +14,8 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.kinds import kind_named
 from matriarch.kube.portforward import PortStream, open_port
 
-MAX_LINE_BYTES = 64 << 10
 MAX_PROXY_RESPONSE = 16 << 20  # bytes
 RENEWAL_SECONDS = 10.0  # how long the result of a credential plugin is reused, and awaited
-_INACTIVITY = 60.0  # seconds; a dead connection looks like a quiet log
 
 
 class SharedRenewal:
@@ -82,20 +80,3 @@ class PodClient(Kube):
                 if len(body) > MAX_PROXY_RESPONSE:
                     raise ValueError("the response is too long")
             return response.status, bytes(body)
-
-    async def log_lines(self, namespace: str, pod: str, query: Mapping[str, str]) -> AsyncGenerator[str]:
-        """Yield the lines of a container's log, each cut to MAX_LINE_BYTES. Raise ApiError or Unavailable."""
-        path = kind_named("Pod").path(namespace, pod, "log")
-        limits = aiohttp.ClientTimeout(total=None, connect=self._timeout, sock_read=_INACTIVITY)
-        try:
-            async with await self._send("GET", path, query=query, limits=limits) as response:
-                rest = b""
-                async for chunk in response.content.iter_any():
-                    *lines, rest = (rest + chunk).split(b"\n")
-                    rest = rest[:MAX_LINE_BYTES]
-                    for line in lines:
-                        yield line[:MAX_LINE_BYTES].decode(errors="replace")
-                if rest:
-                    yield rest.decode(errors="replace")
-        except (aiohttp.ClientError, OSError) as error:
-            raise Unavailable(f"GET {path}: {type(error).__name__} {error}".strip()) from error

@@ -14,6 +14,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.insights import Finding, Severity
 from matriarch.common.sessions import Connection
 from matriarch.decide.maintenance.cleanup import parse_cleanup
+from matriarch.decide.maintenance.log_review import LOG_TASKS, skipped_log
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report
 from matriarch.decide.maintenance.reviews import HISTORY_SECONDS, REVIEWS, Insights, review
 from matriarch.decide.maintenance.tasks import of_kind
@@ -63,6 +64,7 @@ def maintain_database(url: str, options: Options) -> RunReport:
         if "health" in options.tasks:
             parts.append(await _health(url, options))
         parts += await _reviews(source, [name for name in options.tasks if name in REVIEWS])
+        parts += [skipped_log(n, "a URL gives no access to a server log.") for n in options.tasks if n in LOG_TASKS]
         return parts + [TaskResult(n).log(_NEEDS_CLUSTER[n], "skipped") for n in options.tasks if n in _NEEDS_CLUSTER]
 
     parts = terminal.run(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 from dataclasses import dataclass
@@ -17,9 +18,11 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, read_job
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.maintenance.gather import Gathered
 from matriarch.controller.maintenance.job import job_tasks, owned, revoke_access, start_job
+from matriarch.controller.maintenance.logs import review_logs
 from matriarch.controller.maintenance.monitor import read_insights
 from matriarch.controller.security import audit_cluster
 from matriarch.decide.maintenance.cluster_checks import RECENT_DRILL, Drills, check_cluster, drill_result, plan_drills
+from matriarch.decide.maintenance.log_review import LOG_TASKS, with_log_reviews
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import REVIEWS, review
 from matriarch.decide.maintenance.tasks import of_kind
@@ -104,7 +107,14 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
     else:
         parts += [TaskResult(t).log(run.job_failure or "", "failed") for t in job_tasks(run.tasks) if t not in reported]
         parts += [drill_result(task, drills, dry_run=dry_run) for task in of_kind(run.tasks, "drill")]
-        parts += await _review(env, cluster.cluster_object, run.tasks)
+        periods = {task: gathered.periods[task] for task in run.tasks if task in LOG_TASKS}
+        logs = asyncio.create_task(review_logs(env.kube, cluster.cluster_object, periods, env.now()))
+        try:  # One after the other, the two could exceed the time of a reconcile.
+            parts += await _review(env, cluster.cluster_object, run.tasks)
+            with env.places.waiting():
+                parts = with_log_reviews(parts, await logs)
+        finally:
+            logs.cancel()
     report = build_report(
         cluster.name, parts, started_at=run.started_at, finished_at=rfc3339(env.now()), dry_run=dry_run
     )

@@ -18,6 +18,7 @@ LISTED_QUERIES = 5
 
 _QUERY_FINDINGS = {"slow-query", "query-regression", "n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
 _SPACE_FINDINGS = {"bloat", "free-pages"}
+_AREA_TASKS = {"queries": "slow-queries", "indexes": "index-review"}
 _SERIOUS_ERRORS = {"53": "insufficient resources", "58": "system error", "XX": "internal error or corrupt data"}
 
 
@@ -39,6 +40,10 @@ def review(name: str, insights: Insights) -> TaskResult:
     """Return the result of one of the tasks in REVIEWS."""
     result = TaskResult(name)
     REVIEWS[name](insights, result)
+    for check in insights.report.skipped:
+        if name in (_AREA_TASKS.get(check.area, "health"), "performance-review"):
+            result.lines = tuple(line for line in result.lines if line != check.note)
+            result.log(check.note, "skipped")
     return result
 
 

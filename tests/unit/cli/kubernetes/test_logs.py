@@ -11,8 +11,8 @@ import pytest
 from matriarch.cli.kubernetes import logs
 from matriarch.cli.kubernetes.log_entries import Entry, format_entry, parse_entry, parse_since
 from matriarch.cli.kubernetes.logs import LogReader
-from matriarch.cli.kubernetes.pod_client import MAX_LINE_BYTES
 from matriarch.common.errors import Refused
+from matriarch.kube.client import MAX_LINE_BYTES
 from matriarch.kube.errors import Forbidden
 from tests.unit.cli.kubernetes.api_server import ApiServer, pod, until
 
