@@ -107,6 +107,26 @@ async def test_defaults_leave_the_copies_of_reference_tables_equal(empty: CitusS
     assert await empty.unequal_copies() == ["keyless"]
 
 
+async def test_a_backfill_can_call_any_function(empty: CitusServers, tmp_path: Path) -> None:
+    empty.declare(Table(name="event", key="team", unenforced=True))
+    await empty.migrate(
+        tmp_path,
+        """CREATE TABLE "Team" (id int PRIMARY KEY, token uuid, data json);
+           CREATE TABLE event (id int PRIMARY KEY, team int REFERENCES "Team", label text);
+           INSERT INTO "Team" SELECT generate_series(1, 4);
+           ALTER TABLE event ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""",
+    )
+    await empty.migrate(
+        tmp_path,
+        """INSERT INTO event VALUES (1, 1), (1, 2), (2, 3);  -- The first two are in different buckets.
+           UPDATE public."Team" SET token = gen_random_uuid() WHERE "Team".id > 1;
+           UPDATE event e SET label = concat(e.id, '/', e.team) WHERE team < 3 -- not the last""",
+    )
+    assert await empty.unequal_copies() == []
+    assert await empty.value("co", 'SELECT count(DISTINCT token) FROM "Team"') == 3
+    assert dict(await empty.sql("co", "SELECT team, label FROM event")) == {1: "1/1", 2: "1/2", 3: None}
+
+
 async def test_a_restored_shard_gets_the_reference_rows_that_it_lacks(empty: CitusServers, tmp_path: Path) -> None:
     empty.declare(Table(name="item", key="id"))
     await empty.migrate(

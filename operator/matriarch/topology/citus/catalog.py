@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.topology.citus.schema import ForeignKey, Relation
@@ -51,6 +53,16 @@ _FOREIGN_KEYS = f"""
     JOIN pg_class t ON t.oid = confrelid JOIN pg_namespace tn ON tn.oid = t.relnamespace
     WHERE contype = 'f' AND conparentid = 0 ORDER BY k.oid
 """  # noqa: S608
+_ROW_KEY = """
+    SELECT array_agg(attname::text) FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY(indkey)
+    WHERE indrelid = $1 AND indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND indexprs IS NULL
+    GROUP BY indexrelid HAVING bool_and(attnotnull AND attgenerated = '' AND attname <> ALL($2)) ORDER BY indexrelid
+"""
+
+
+async def read_row_key(session: Connection, table: int, *, without: Sequence[str] = ()) -> list[str]:
+    """Return columns that identify a row, if the table has any."""
+    return await session.fetchval(_ROW_KEY, table, without) or []
 
 
 async def read_relations(session: Connection, topology: Topology, *, has_citus: bool = True) -> list[Relation]:

@@ -17,6 +17,7 @@ from matriarch.common.sessions import Connection
 from matriarch.engines.postgresql.row_security import all_rows_visible
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import quote
+from matriarch.topology.citus.catalog import read_row_key
 
 _RUNS_CODE = r"(DO|CALL|SELECT)\b"
 _CLOCK = r"(?i)\b(now|today|(statement|transaction)_timestamp|current_(time|date)|localtime)(stamp)?\b"
@@ -30,11 +31,6 @@ _COLUMNS = r"""
     WHERE repmodel = 't' AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
 """
 _HAS_VOLATILE = "SELECT EXISTS (SELECT FROM pg_proc WHERE lower(proname) = ANY($1) AND provolatile = 'v')"
-_KEY = """
-    SELECT array_agg(attname::text) FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY(indkey)
-    WHERE indrelid = $1 AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
-    GROUP BY indexrelid HAVING bool_and(attnotnull AND attgenerated = '' AND attname <> ALL($2)) ORDER BY indexrelid
-"""
 _TABLE = """
     SELECT $1::oid::regclass::text, EXISTS (SELECT FROM pg_constraint WHERE confrelid = $1),
            ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = $1 AND attidentity = 'a')
@@ -87,7 +83,7 @@ async def _overwrite(
     ((table, is_referenced, identities),) = await session.fetch(_TABLE, oid)
     if not await session.fetch(f"SELECT 1 FROM {table} LIMIT 1"):  # noqa: S608
         return
-    if key := await session.fetchval(_KEY, oid, filled):
+    if key := await read_row_key(session, oid, without=filled):
         changed = [name for name in every if name not in (*key, *identities)] if all_columns else filled
         columns = ", ".join(map(quote, [*key, *changed]))
         values = ", ".join(f"{name} = c.{name}" for name in map(quote, changed))

@@ -24,6 +24,7 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import Step, block_code
+from matriarch.topology.citus import backfill
 from matriarch.topology.citus.catalog import read_relations
 from matriarch.topology.citus.defaults import equal_copies
 from matriarch.topology.citus.nodes import require_registered
@@ -127,7 +128,7 @@ class CitusDatabase(PostgresDatabase):
                     line = statement.line
                     if text := await self._adapt(statement):
                         async with guard.around([statement]), equal_copies(self._session, statement):
-                            await self._session.execute(text)
+                            await backfill.execute(self._session, text)
                 line = None
                 row = make_row()
                 await self._judge_step(is_last=row.migration_name == self._last_migration and bool(row.finished_at))

@@ -81,10 +81,14 @@ async def reconcile(
     if "failure" in notes:
         await stalls.give_up(journal, "MoveFailed", f"The rebalance was stopped. {notes['failure']}", inputs=inputs)
         return Step()
+    notices: list[asyncpg.PostgresLogMessage] = []  # Citus reports a shard's own error as a warning.
+    coordinator.add_log_listener(lambda _, notice: notices.append(notice))
     try:
         step = _waiting_for(shards, nodes, facts) or await _advance(coordinator, shards, nodes)
     except asyncpg.PostgresError as error:
-        step = Step(problem=Problem("StepFailed", f"A step of the rebalance failed: {safe_error_text(error)}."))
+        warnings = [notice.as_dict()["message"] for notice in notices if notice.as_dict()["severity_en"] == "WARNING"]
+        cause = "; ".join([*warnings[-1:], safe_error_text(error)])[:400]
+        step = Step(problem=Problem("StepFailed", f"A step failed: {cause}."))
     if step.finished:
         await stalls.clear(journal)
         await journal.end()
