@@ -89,6 +89,8 @@ def redact_running(sql: str) -> str:
 
     Booleans and the unquoted values of settings are values too.
     """
+    if not re.search("true|false|set(?<!offset)|password", sql.lower()):
+        return redact(sql)
     parts: list[str] = []
     words: list[str] = []  # of the current statement
     in_setting = False

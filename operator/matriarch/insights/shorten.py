@@ -11,8 +11,6 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 
-from matriarch.insights.redact import tokenize
-
 WIDTH = 160
 
 _NAME = r'(?:\w+|"(?:[^"]|"")+")'
@@ -43,7 +41,7 @@ def shorten_all(statements: Sequence[str], width: int = WIDTH) -> list[str]:
 
 def _without_qualifiers(statement: str) -> str:
     """Remove needless quotes, the schema `public`, and the table before each column if there is only one table."""
-    text = "".join(part[1:-1] if re.fullmatch(r'"\w+"', part) else part for _, part in tokenize(statement))
+    text = re.sub(r'"(\w+)"(?!")|"(?:[^"]|"")*+"', lambda name: name[1] or name[0], statement)
     text = re.sub(r"(?<![\w.])public\.", "", text)
     tables = _TABLE.findall(text)
     return re.sub(rf"(?<![\w.]){re.escape(tables[0])}\.", "", text) if len(tables) == 1 else text
@@ -57,15 +55,19 @@ def _without_lists(text: str) -> str:
 
 
 def _fit(text: str, width: int) -> str:
-    """Give up the join conditions first, then the select list, and then the middle."""
+    """Give up the join conditions first, then the select list, the tables in the filter, and the middle."""
     if len(text) > width:
         text = _JOIN_CONDITION.sub("", text)
     if len(text) > width:
         text = re.sub(r"^(SELECT) .{12,}? (FROM) ", r"\1 … \2 ", text, count=1, flags=re.IGNORECASE)
+    if len(text) > width:
+        source, where, rest = text.rpartition(" WHERE ")
+        text = source + where + re.sub(r"\b\w+\.(?=\w)", "", rest) if where else text
     if len(text) <= width:
         return text
     tail = width * 2 // 5
-    return f"{text[: width - tail - 3]} … {text[-tail:]}"
+    start, end = re.sub(r" \S{0,12}$", "", text[: width - tail - 3]), re.sub(r"^\S{0,12} ", "", text[-tail:])
+    return f"{start} … {end}"
 
 
 def _with_difference(summary: str, text: str, group: Sequence[str], width: int) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from dataclasses import replace
 from typing import Any
 
 import asyncpg
@@ -87,10 +86,7 @@ async def read_activity(reader: Reader, instance: str, limit: int = MAX_STATEMEN
         for count, cause, fix in gaps
         if count
     )
-    statements = [_statement(row, instance) for row in rows]
-    summaries = shorten_all([each.query or "" for each in statements])
-    summarized = (replace(each, summary=text or None) for each, text in zip(statements, summaries, strict=True))
-    return Activity(time.time(), oldest_first(summarized), skipped)
+    return Activity(time.time(), await asyncio.to_thread(_statements, rows, instance), skipped)
 
 
 async def cancel_statement(reader: Reader, instance: str, statement_id: str) -> Cancellation:
@@ -115,11 +111,18 @@ async def cancel_statement(reader: Reader, instance: str, statement_id: str) -> 
     return Cancellation(statement_id, instance, pid, ended=True, message=message)
 
 
-def _statement(row: Any, instance: str) -> RunningStatement:
+def _statements(rows: list[Any], instance: str) -> tuple[RunningStatement, ...]:
+    """A long text takes milliseconds, and sessions that pile up mostly share theirs, so each is handled once."""
+    texts = {raw: redact_running(raw.decode(errors="replace")) for raw in {row["query"] for row in rows} if raw}
+    summaries = dict(zip(texts, shorten_all(list(texts.values())), strict=True))
+    return oldest_first(_statement(row, instance, texts.get(row["query"]), summaries.get(row["query"])) for row in rows)
+
+
+def _statement(row: Any, instance: str, query: str | None, summary: str | None) -> RunningStatement:
     fields = {name: value for name, value in row.items() if name != "total"}
     fields |= {
         "blocked_by": tuple(sorted(set(row["blocked_by"]))),
         "cancel_obstacle": _OBSTACLES.get(row["cancel_obstacle"]),
-        "query": redact_running((row["query"] or b"").decode(errors="replace")) or None,
+        "query": query,
     }
-    return RunningStatement(instance=instance, **fields)
+    return RunningStatement(instance=instance, summary=summary, **fields)
