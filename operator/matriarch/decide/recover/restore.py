@@ -19,7 +19,8 @@ def restore_step(request: Request, diagnosis: Diagnosis) -> Step:
     if diagnosis.cluster is not None and (parent := diagnosis.cluster.parent):
         raise Refused(
             f"{request.cluster} is a member of {parent}, and would not match the other members after a restore. "
-            f"Restore a backup of the whole cluster instead; see `matriarch backups {parent}`.",
+            f"Restore a backup of the whole cluster instead; see `matriarch backups {parent}`. A lost shard can "
+            "be restored alone (docs/member-recovery.md).",
             reason="UnsupportedByTopology",
         )
     target = _destination(request, diagnosis)
