@@ -145,7 +145,7 @@ class Index:
                 reason="TargetRefused",
             )
         for each in sorted(outdated - before)[:10]:
-            log.warning("the index cannot take document %r, which is retried: %s", each, causes[each])
+            log.warning("document %r was rejected, and is retried: %s", each, causes[each])
         if outdated != before:
             self.state.outdated = tuple(sorted(outdated))
             await self.save()
