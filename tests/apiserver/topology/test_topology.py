@@ -197,3 +197,20 @@ async def test_creation_continues_after_a_kill_before_every_write(cluster_world,
     cluster_world.kube.dies_before = None
     await settle(cluster_world)
     assert (await cluster_world.status())["phase"] == "Ready"
+
+
+async def test_a_new_fdw_coordinator_is_serializable_and_backups_run_beside_its_rebalance(cluster_world, engine):
+    await cluster_world.create(replication={"mode": "sharded", "sharded": {"engine": "fdw", "shards": 1}})
+    await cluster_world.reconcile()
+    parameters = {name: member["spec"]["parameters"] for name, member in (await members(cluster_world)).items()}
+    levels = {name: each.get("default_transaction_isolation") for name, each in parameters.items()}
+    assert levels == {"orders-co": "serializable", "orders-s1": None}
+    coordinator = replace(cluster_world, name="orders-co")
+    await coordinator.reconcile(3)
+    assert await coordinator.condition("Stalled") is None
+
+    place, backup = (cluster_world.env, cluster_world.namespace, "orders"), Operation("backup", "Backup/nightly")
+    assert await journal.acquire(*place, Operation("rebalance"))
+    assert await journal.acquire(*place, backup)
+    await journal.release(*place, backup)
+    assert not await journal.acquire(*place, Operation("migrate", "Migration/shop"))
