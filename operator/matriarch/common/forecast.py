@@ -34,7 +34,7 @@ class Backtest:
     straight_line_error: float
     """The same for a least-squares line."""
     method: str = "model"
-    """The winner: `model`, `usual-day`, `usual-week`, `recent-level` or `usual-growth`."""
+    """The winner: `model`, `usual-day`, `usual-week`, `recent-level`, `usual-growth` or `recent-growth`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,11 @@ LEVEL_METHODS: Methods = {
     "recent-level": baselines.recent_level,
     "model": partial(predict, accumulates=False),
 }
-GROWTH_METHODS: Methods = {"usual-growth": baselines.usual_growth, "model": partial(predict, accumulates=True)}
+GROWTH_METHODS: Methods = {
+    "usual-growth": baselines.usual_growth,
+    "recent-growth": baselines.recent_growth,
+    "model": partial(predict, accumulates=True),
+}
 
 
 @dataclass(frozen=True, slots=True)

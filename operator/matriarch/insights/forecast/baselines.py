@@ -23,19 +23,30 @@ def recent_level(series: Values, steps: int) -> Values:
 
 
 def usual_growth(series: Values, steps: int) -> Values:
-    """Add the changes of the last week's median day to the last value."""
-    known = np.flatnonzero(~np.isnan(series))
-    week = np.interp(np.arange(len(series)), known, series[known])[-WEEK - 1 :]
-    changes = _median_cycle(np.diff(week), DAY)
-    # Growth that comes at a different hour each day is missing from the medians of the steps.
-    changes += (_median(week[DAY:] - week[:-DAY]) - changes.sum()) / DAY
-    return np.asarray(np.maximum(series[-1] + np.cumsum(np.resize(changes, steps)), 0))
+    """Repeat the changes of the last week's median day, at the pace of the last day."""
+    changes = _changes(series)[-WEEK:]
+    day = _median_cycle(changes, DAY)
+    return _repeat_changes(series, day + _median(changes[-DAY:] - day), steps)
+
+
+def recent_growth(series: Values, steps: int) -> Values:
+    """Repeat the last day's changes. Medians miss growth that comes at a different hour each day."""
+    return _repeat_changes(series, _changes(series)[-DAY:], steps)
 
 
 def straight_line(series: Values, steps: int) -> Values:
     """Continue the least-squares line through the series."""
     known = np.flatnonzero(~np.isnan(series))
     return np.polyval(np.polyfit(known, series[known], 1), np.arange(len(series), len(series) + steps)).astype(float)
+
+
+def _changes(series: Values) -> Values:
+    known = np.flatnonzero(~np.isnan(series))
+    return np.diff(np.interp(np.arange(len(series)), known, series[known]))
+
+
+def _repeat_changes(series: Values, changes: Values, steps: int) -> Values:
+    return np.asarray(np.maximum(series[-1] + np.cumsum(np.resize(changes, steps)), 0))
 
 
 def _median_cycle(series: Values, period: int) -> Values:
