@@ -125,3 +125,25 @@ def test_writers_are_drilled_and_come_back_with_their_archived_writes(make_clust
     wait_until_archived(writers[0])
     copy = restore_elsewhere(live)
     assert ids(Cluster(copy.kubectl, copy.namespace, "shop-w2")) == list(range(40))
+
+
+def test_fdw_returns_to_a_time_after_a_failover_and_before_a_new_shard(make_cluster):
+    sharded = {"engine": "fdw", "shards": 1, "buckets": 2, "tables": [{"name": "item", "key": "id"}]}
+    live = make_cluster({"mode": "sharded", "sharded": sharded}, instances=2)
+    migrate(live, backup={"enabled": False})
+    back_up(live)
+    shard = Cluster(live.kubectl, live.namespace, "shop-s1")
+    primary = shard.primary
+    live.kubectl.run("delete", "pod", primary, "-n", live.namespace, "--grace-period=1", "--wait=false")
+    wait("another primary", lambda: shard.status().get("primary") not in (None, primary) or None, timeout=TIMEOUT)
+    shard.wait_ready(timeout=TIMEOUT)
+    insert(live, range(20))
+    wait_for_point(live)
+    target = datetime.now(UTC).isoformat()
+    insert(live, range(20, 40))
+    live.patch({"replication": {"sharded": {"shards": 2}}})
+    wait("a point with s2", lambda: live.status()["restorePoints"]["latest"]["segments"].get("s2"), timeout=TIMEOUT)
+    restored = matriarch(live, "restore", "shop", "--from", "latest", "--target-time", target, "--as", "copy")
+    assert restored.returncode == 0, restored.stderr
+    copy = Cluster(live.kubectl, live.namespace, "copy")
+    assert (ids(copy), copy.get()["spec"]["replication"]["sharded"]["shards"]) == (list(range(20)), 1)

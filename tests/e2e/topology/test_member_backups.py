@@ -17,7 +17,7 @@ TABLE = "CREATE TABLE item (id integer PRIMARY KEY, name text);"
 
 @pytest.fixture
 def make_cluster(ground, kubectl, namespace):
-    def make(replication, **spec):
+    def make(replication, instances=1, **spec):
         server = ground.s3()
         server.make_bucket(BUCKET)
         keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
@@ -26,7 +26,9 @@ def make_cluster(ground, kubectl, namespace):
         kubectl.apply(secret, files, namespace=namespace)
         store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
         cluster = Cluster(kubectl, namespace, "shop")
-        cluster.apply(instances=1, replication=replication, backup={"stores": [store]}, deletionPolicy="Delete", **spec)
+        cluster.apply(
+            instances=instances, replication=replication, backup={"stores": [store]}, deletionPolicy="Delete", **spec
+        )
         cluster.wait_ready(timeout=TIMEOUT)
         return cluster
 
