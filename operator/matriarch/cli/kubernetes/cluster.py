@@ -247,8 +247,8 @@ def _warnings(backup: Object) -> list[str]:
 
 
 def make_backup(
-    name: str, namespace: str | None, *, store: str | None, method: str, jobs: int | None, max_increments: int | None,
-    max_rate: str | None, wait: bool, timeout: float, as_json: bool,
+    name: str, namespace: str | None, *, store: str | None, method: str | None, jobs: int | None,
+    max_increments: int | None, max_rate: str | None, wait: bool, timeout: float, as_json: bool,
 ) -> None:  # fmt: skip
     """Create a Backup. `jobs` selects the directory format; pass None for a plain or physical backup."""
     how: Object = {} if max_increments is None else {"incremental": {"maxIncrements": max_increments}}
@@ -260,11 +260,12 @@ def make_backup(
         "apiVersion": API,
         "kind": "Backup",
         "metadata": {"name": f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {"cluster": name, "method": method, **how, **({"store": store} if store else {})},
+        "spec": {"cluster": name, "method": method or "logical", **how, **({"store": store} if store else {})},
     }
 
     async def work(kube: Kube, here: str) -> Object:
-        await get_cluster(kube, here, name)
+        if members(await get_cluster(kube, here, name)) and method is None and jobs is None:
+            obj["spec"]["method"] = "physical"  # a cluster with members has no other
         obj["metadata"]["namespace"] = here
         made = await kube.create(obj)
         note(f"requested backup {made['metadata']['name']}")

@@ -162,7 +162,7 @@ def backup(
         name,
         namespace,
         store=store,
-        method=method,
+        method=method if modes.given(context, "method") else None,
         jobs=jobs if form == "directory" else None,
         max_increments=increments,
         max_rate=max_rate,
