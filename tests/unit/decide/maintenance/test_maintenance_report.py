@@ -1,12 +1,13 @@
 """The reviews, the checks of a cluster's status, and the report."""
 
 import json
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
 from matriarch.common.documents import from_document, to_document
-from matriarch.common.insights import Finding, History, MetricPoint, Report
+from matriarch.common.insights import Finding, History, MetricPoint, Report, SkippedCheck
 from matriarch.decide.maintenance.cluster_checks import check_cluster, drill_result, plan_drills
 from matriarch.decide.maintenance.report import MAX_BYTES, RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import DAY, REVIEWS, Insights, review
@@ -111,3 +112,11 @@ def test_errors_are_not_extrapolated_over_time_that_was_not_observed():
     young = Insights(report=Report(now, "postgresql", 30), history=store.metrics(31 * DAY, now), primary="db-1")
     store.close()
     assert " 21 errors" in review("error-log", young).lines[0]
+
+
+def test_a_review_shows_a_check_that_could_not_run():
+    healthy, check = insights(lambda _: {}), SkippedCheck("indexes", "index advice", "permission denied")
+    partial = replace(healthy, report=replace(healthy.report, skipped=(check,)))
+    result = review("index-review", partial)
+    assert (result.outcome, result.lines.count(check.note)) == ("skipped", 1)
+    assert review("health", partial).outcome == "done"
