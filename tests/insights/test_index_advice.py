@@ -214,6 +214,11 @@ async def test_advice_names_the_parent(pg: Postgres, kind: str, clauses: str, in
     assert (finding.subject, finding.basis) == (f"public.Job Log {index}", "estimated")
 
 
+async def test_a_column_of_a_domain_type(pg: Postgres) -> None:
+    await pg.execute("CREATE DOMAIN reference AS int; ALTER TABLE jobs ALTER customer TYPE reference; ANALYZE jobs")
+    assert (await helpful_advice(pg, BY_CUSTOMER)).subject == "public.jobs (customer)"
+
+
 async def test_an_extensions_table_gets_no_advice(pg: Postgres) -> None:
     await pg.execute("CREATE EXTENSION citext; ALTER EXTENSION citext ADD TABLE jobs", user="postgres")
     assert found(await report_on(pg, BY_CUSTOMER)) == []

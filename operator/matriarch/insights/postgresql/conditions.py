@@ -148,7 +148,9 @@ def _parse_key(plan: Plan, expression: str) -> tuple[str, IndexKey] | None:
             texts[index - 1 : index + 1] = "", ""
     if len(aliases) != 1 or not (owner := aliases.pop()):
         return None
-    return owner, IndexKey(f"({_unwrap(''.join(texts))})", tuple(dict.fromkeys(columns)))
+    bare = _unwrap("".join(texts))
+    is_domain = bare in plan.relation(plan.scans[owner].nodes[0]).domain_casts
+    return owner, IndexKey(columns[0] if is_domain else f"({bare})", tuple(dict.fromkeys(columns)))
 
 
 def _unwrap(expression: str) -> str:

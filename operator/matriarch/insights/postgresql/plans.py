@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Literal, NamedTuple
@@ -46,6 +46,8 @@ class Relation(NamedTuple):
     pages: int = 0
     rows: float = 0
     row_security: bool = False
+    domain_casts: Sequence[str] = ()
+    """How plans print the columns of a domain type, such as `(quantity)::integer`."""
 
 
 class Column(NamedTuple):

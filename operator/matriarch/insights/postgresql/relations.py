@@ -15,7 +15,9 @@ SELECT n.nspname, c.relname, rn.nspname, r.relname,
        CASE WHEN rn.nspname ~ '^(pg_|_timescaledb_|matriarch_|information_schema$)' OR EXISTS (
                 SELECT FROM pg_depend WHERE classid = r.tableoid AND objid = r.oid AND deptype = 'e') THEN 'internal'
             WHEN r.relkind = 'p' THEN 'partitioned' WHEN r.oid <> c.oid THEN 'hypertable' ELSE 'table' END,
-       c.relpages, greatest(c.reltuples, pg_stat_get_live_tuples(c.oid)), row_security_active(r.oid)
+       c.relpages, greatest(c.reltuples, pg_stat_get_live_tuples(c.oid)), row_security_active(r.oid),
+       ARRAY(SELECT format('(%I)::%s', attname, format_type(typbasetype, NULL))
+               FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = r.oid AND typtype = 'd')
   FROM unnest($1::name[], $2::name[]) scanned (schema, name)
   JOIN pg_namespace n ON n.nspname = scanned.schema
   JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = scanned.name
@@ -27,7 +29,8 @@ SELECT n.nspname, c.relname, rn.nspname, r.relname,
 _COLUMNS = """
 SELECT quote_ident(attname), CASE WHEN t.typcategory = 'A' THEN 'array' ELSE t.typname END, atttypmod,
        attlen = -1 AND t.typcategory NOT IN ('N', 'I') AND atttypmod NOT BETWEEN 0 AND 600
-  FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid
+  FROM pg_attribute JOIN pg_type declared ON declared.oid = atttypid JOIN pg_class c ON c.oid = attrelid
+  JOIN pg_type t ON t.oid = coalesce(nullif(declared.typbasetype, 0), atttypid)
   JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname = $1 AND c.relname = $2 AND attnum > 0"""
 
