@@ -2,7 +2,8 @@
 
 Each workload runs without its non-unique indexes, and `matriarch insights` of the last release and of this checkout
 advise on it. It then runs on a fresh copy with each set of advice, and with the schema's own indexes. Buffers do not
-depend on the machine's load. The exit code is 1 if a statement needs more buffers after an index was advised for it.
+depend on the machine's load. The exit code is 1 if a statement that an index was advised for needs more buffers and
+more time. Buffers alone can rise in a faster plan, because index lookups visit the same cached blocks many times.
 """
 
 from __future__ import annotations
@@ -92,10 +93,10 @@ async def measure(server: Postgres, name: str, workload: Workload, release: Chec
         "current_over_released": round(buffers["current"] / buffers["released"], 3),
         "indexes": {label: len(findings) for label, findings in advice.items()} | {"schema": len(drops)},
         "advised_statements": len(advised),
-        "advised_but_worse": [
+        "advised_with_more_buffers": [
             {
                 "query": " ".join(before["query"].split())[:120],
-                **{unit: [round(row[unit] / ROUNDS) for row in (before, after)] for unit in ("buffers", "ms")},
+                **{unit: [round(row[unit] / ROUNDS, 2) for row in (before, after)] for unit in ("buffers", "ms")},
             }
             for before, after in pairs
             if after["buffers"] > before["buffers"]
@@ -118,7 +119,7 @@ async def run(names: Sequence[str]) -> bool:
                 await fill(server, name, workload)
                 result = await measure(server, name, workload, release)
                 print(json.dumps(result), flush=True)
-                worse += result["advised_but_worse"]
+                worse += [one for one in result["advised_with_more_buffers"] if one["ms"][1] > one["ms"][0]]
         finally:
             server.stop()
     return not worse

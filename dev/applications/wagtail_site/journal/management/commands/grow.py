@@ -67,7 +67,9 @@ class Command(BaseCommand):
             intro=self.text(12),
             body=[("paragraph", f"<p>{self.text(50)}</p>")],
         )
-        article.page_ptr_id = Page.objects.bulk_create([article])[0].id
+        fields = Page._meta.concrete_fields  # noqa: SLF001 - public in Django
+        page = Page(**{field.attname: getattr(article, field.attname) for field in fields})
+        article.id = article.page_ptr_id = Page.objects.bulk_create([page])[0].id
         article.save_base(raw=True, force_insert=True)
         return article
 
