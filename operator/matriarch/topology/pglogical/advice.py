@@ -35,7 +35,7 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
     found = {
         "HomesDiffer": await _names(sessions[0], _CASCADES),
         "SequenceBlocks": await _names(sessions[0], _BLOCKS),
-        "ViewNotPopulated": set.union(*empty) - set.intersection(*empty),
+        "ViewNotPopulated": empty[0].union(*empty) - empty[0].intersection(*empty),
     }
     return (
         *await read_missing_tables(sessions[0], topology.tables),

@@ -162,6 +162,8 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
     await _fill_views(context.sessions[state["source"]], session)
     async with session.transaction():
         await writer.prepare(session, name, settings, "joining")
+        if table := await session.fetchval("SELECT id::text FROM matriarch.tables() WHERE problem IS NOT NULL"):
+            raise Unavailable(f"Table {table} has lost its setting during the join.", reason="TableRefused")
         for other in context.active:
             await writer.advance_sequences(session, await writer.read_sequences(context.sessions[other]))
     for other in context.active:
