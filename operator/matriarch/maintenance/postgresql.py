@@ -163,7 +163,9 @@ class PostgresDatabase:
             async with self._reader(database) as reader:
                 await self._drop_leftovers(reader, result)
                 large = await health_collectors.list_large_relations(reader, health_rules.BLOAT_BYTES)
-                for index in await health_collectors.read_relation_sizes(reader, large):
+                sizes, skipped = await health_collectors.read_relation_sizes(reader, large)
+                result.lines += tuple(check.note for check in skipped)
+                for index in sizes:
                     if index.is_index and any(health_rules.bloat(database, [index])):
                         await self._rebuild(reader, index.name, index.needed_bytes, pace, result)
                 result.lines += tuple(reader.notes)
