@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from matriarch.engines.postgresql.server import Session
+from matriarch.common.sessions import Connection
 
 _FILTERED = """
     SELECT c.oid, c.relname, pg_has_role(c.relowner, 'USAGE'), EXISTS (
@@ -30,7 +30,7 @@ class FilteredTable:
     of_extension: bool
 
 
-async def filtered_tables(session: Session, *, or_for_owner: bool = False) -> list[FilteredTable]:
+async def filtered_tables(session: Connection, *, or_for_owner: bool = False) -> list[FilteredTable]:
     """Return the tables on which row security is active for the current role, with or without policies.
 
     `or_for_owner` adds those that are filtered inside their owner's views and SECURITY DEFINER functions.
@@ -49,7 +49,7 @@ def force_statement(oids: Collection[int], *, forced: bool) -> str:
 
 
 @asynccontextmanager
-async def all_rows_visible(session: Session, oids: Collection[int]) -> AsyncIterator[None]:
+async def all_rows_visible(session: Connection, oids: Collection[int]) -> AsyncIterator[None]:
     """Lift FORCE on those of the tables that the role owns. After an error, the caller must not commit."""
     lifted = {table.oid for table in await filtered_tables(session) if table.owned and table.oid in oids}
     if not lifted:

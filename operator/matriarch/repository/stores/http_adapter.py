@@ -10,7 +10,7 @@ from urllib3.util import create_urllib3_context
 from matriarch.common.x509 import relax_x509_checks
 
 
-class StoreAdapter(HTTPAdapter):
+class StoreAdapter(HTTPAdapter):  # type: ignore[misc] # the library is untyped
     """Accepts common private CAs. urllib3 loads the request's CA file into the context."""
 
     def __init__(self, connections: int) -> None:

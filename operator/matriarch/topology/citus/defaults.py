@@ -98,5 +98,6 @@ async def _overwrite(
             "identifies its rows. Give it a unique key of NOT NULL columns first"
         )
     await session.execute(
-        f"CREATE TABLE {_COPY} AS SELECT {columns} FROM {table}; {write}; DROP TABLE {_COPY}"  # noqa: S608
+        f"LOCK {table} IN EXCLUSIVE MODE;"  # noqa: S608
+        f"CREATE TABLE {_COPY} AS SELECT {columns} FROM {table}; {write}; DROP TABLE {_COPY}"
     )

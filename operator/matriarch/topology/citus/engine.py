@@ -47,9 +47,7 @@ _INSTALL = """
 """
 # Prisma casts every enum to and from text, and Citus accepts only immutable functions in RETURNING and ON CONFLICT.
 # These casts give the same result on every shard. They stay STABLE there, so no index on a shard can depend on them.
-_ALLOW_ENUM_CASTS = """
-    UPDATE pg_proc SET provolatile = 'i' WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'
-"""
+_ENUM_CASTS = "SELECT oid FROM pg_proc WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'"
 
 
 def parameters(role: Role) -> Mapping[str, str]:
@@ -90,7 +88,8 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
 async def _reconcile(coordinator: Connection, members: Members, journal: Journal) -> Outcome:
     topology, shards = members.topology, shards_of(members.topology)
     await _install(coordinator, topology.members[0])
-    await coordinator.execute(_ALLOW_ENUM_CASTS)
+    for (function,) in await coordinator.fetch(_ENUM_CASTS):
+        await coordinator.execute("UPDATE pg_proc SET provolatile = 'i' WHERE oid = $1", function)
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
     await update_addresses(coordinator, topology, nodes)

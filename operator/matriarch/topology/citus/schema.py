@@ -128,7 +128,7 @@ def crosses_shards(key: ForeignKey, sharded: Mapping[Name, Table]) -> bool:
     source, target = sharded.get(key.table), sharded.get(key.target)
     if target is None:
         return False
-    pairs = zip(key.columns, key.target_columns or [target.key] * len(key.columns), strict=False)
+    pairs = list(zip(key.columns, key.target_columns or [target.key] * len(key.columns), strict=False))
     return source is None or (source.key, target.key) not in pairs
 
 
