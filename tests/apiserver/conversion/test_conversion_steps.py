@@ -111,7 +111,10 @@ async def test_the_service_follows_the_engine_and_the_status_waits_for_the_clien
     await world.change(replication={"multiPrimary": {"homeWriter": "w2"}})
     assert await routed_and_reported() == ("orders-w1", "w1")
     effective = "w2"
+    assert await routed_and_reported() == ("orders-none", "w1")
+    monkeypatch.setattr(home, "CLOSED_SECONDS", 0)
     assert await routed_and_reported() == ("orders-w2", "w1")
+    monkeypatch.setattr(home, "CLOSED_SECONDS", 600)
     disconnect.return_value = True
     assert await routed_and_reported() == ("orders-w2", "w2")
     assert {call.args[2] for call in disconnect.call_args_list} == {"w1"}

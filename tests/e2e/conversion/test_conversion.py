@@ -1,9 +1,10 @@
 """An ordinary cluster becomes multi-primary or sharded by the manifests that `matriarch topology plan` prints."""
 
-import asyncio
+import contextlib
 import os
 import subprocess
 import sys
+import threading
 import uuid
 from urllib.parse import urlsplit
 
@@ -81,9 +82,42 @@ def migrate_django(cluster, site, app, migration):
     site.manage("migrate", app, migration, "--fake")
 
 
+def move_home_under_load(cluster, writer):
+    """A pooled connection and short ones increment one row of a table without a home. No update may be lost."""
+    uri, stop, values = cluster.credentials()["home-uri"], threading.Event(), []
+    database = Database(uri, cluster.kubectl.resolve(uri))
+
+    def client(*, pooled):
+        async def increment(connection):
+            while not stop.wait(0.02):
+                values.append(await connection.fetchval("UPDATE visits SET n = n + 1 RETURNING n"))
+                if not pooled:
+                    return
+
+        while not stop.wait(0.1):
+            with contextlib.suppress(
+                OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
+            ):
+                database.run(increment, timeout=TIMEOUT)
+
+    threads = [threading.Thread(target=client, kwargs={"pooled": pooled}) for pooled in (True, False)]
+    for thread in threads:
+        thread.start()
+    try:
+        matriarch(cluster, "writers", "home", "--to", writer, "--timeout", "120")
+        moved = len(values)
+        wait("writes on the new home", lambda: len(values) > moved + 100 or None, timeout=60)
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+    assert 0 < moved < len(values) == len(set(values))
+
+
 def test_wagtail_works_through_one_url_before_and_after_its_home_moves(source, tmp_path):
     old = Wagtail(verified_url(source, "uri", tmp_path), tmp_path / "media").create(articles=6)
     old.manage("migrate", "wagtailusers", "0014")  # The admin needs the column that 0015 adds.
+    source.database().execute("CREATE TABLE visits (id int PRIMARY KEY, n int); INSERT INTO visits VALUES (1, 0)")
     pages = "SELECT p::text FROM wagtailcore_page p ORDER BY id"
     new = convert(source, "physical", "--mode", "multi-primary")
     w1, w2 = (Cluster(new.kubectl, new.namespace, f"new-{name}").database() for name in ("w1", "w2"))
@@ -92,12 +126,7 @@ def test_wagtail_works_through_one_url_before_and_after_its_home_moves(source, t
     migrate_django(new, site, "wagtailusers", "0015")
     first = site.use()
 
-    async def move_with_open_connection(connection):
-        await asyncio.to_thread(matriarch, new, "writers", "home", "--to", "w2", "--timeout", "120")
-        return connection.is_closed()
-
-    uri = new.credentials()["home-uri"]
-    assert Database(uri, new.kubectl.resolve(uri)).run(move_with_open_connection, timeout=TIMEOUT)
+    move_home_under_load(new, "w2")
     second = site.use()
     assert (first.published_id % 4, second.published_id % 4) == (1, 2)
     assert len(second.pages) == len(first.pages) + 1

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from matriarch.api.model import refusals
 from matriarch.api.restore import Restore
+from matriarch.controller.topology.home import disconnect_and_drain
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import deploy
 from matriarch.migrations.resolve import adopt
@@ -116,6 +117,11 @@ async def test_every_writer_gets_the_rows_views_and_settings(servers, tmp_path):
     assert tuple(seen[0]) == (2000, "Asia/Tokyo")
     await adopt_and_migrate(servers, tmp_path)
     assert await servers.value("w2", "SELECT count(*) FROM orders WHERE paid", as_owner=True) == 2000
+    pooled = await servers.client("w1")
+    await pooled.execute("UPDATE orders SET paid = false")
+    await disconnect_and_drain(servers.members, "w1")
+    assert pooled.is_closed()
+    assert await servers.value("w2", "SELECT count(*) FROM orders WHERE paid", as_owner=True) == 0
     async with servers.connect("w2") as session:
         await session.execute("SELECT pg_replication_origin_session_setup('matriarch_local')")
         await session.execute("DELETE FROM public.orders WHERE id = 7")

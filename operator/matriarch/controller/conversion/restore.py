@@ -189,7 +189,7 @@ async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
     part, status = part_of(found, run.member_restore), found.get("status") or {}
     if part.phase is Phase.FAILED:
         raise Refused(f"Restore {part.name} failed: {part.message}", reason="MemberFailed")
-    run.status.update({key: status[key] for key in ("backupName", "progress", "rpoSeconds") if key in status})
+    run.status.update({key: status[key] for key in ("backupName", "progress") if key in status})
     return Restore.model_validate(found), _working(f"Restore {part.name}: {part.message or 'not started yet.'}")
 
 
