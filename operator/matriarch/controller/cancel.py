@@ -5,21 +5,25 @@ A request names one execution of one statement, so it is harmless if it is repea
 
 from __future__ import annotations
 
+from functools import partial
+
+import asyncpg
+
 from matriarch.common.activity import STATEMENT_ID, Cancellation
 from matriarch.common.documents import to_document
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.running_sessions import cancel_statement
 from matriarch.controller import sql
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.insights.postgresql.activity import cancel_statement
-from matriarch.insights.postgresql.reader import ERRORS, Reader
 from matriarch.kube.cancel_requests import requests_of, write_request
 from matriarch.kube.client import Object
 from matriarch.resources.names import is_instance
 
 KIND = "StatementCancel"
+QUERY_TIMEOUT = 5.0  # seconds
 KEEP_SECONDS = 60.0  # for an answer that the caller has not removed
 
 
@@ -57,6 +61,6 @@ async def _cancel(cluster: Object, instance: str, statement_id: str, env: Env) -
         raise Unavailable(f"{instance} is not running.", reason="ClusterUnavailable")
     try:
         async with sql.connect(env, cluster, "postgres", address=address) as connection:
-            return await cancel_statement(Reader(connection, "postgres", []), instance, statement_id)
-    except ERRORS as error:
+            return await cancel_statement(partial(connection.fetch, timeout=QUERY_TIMEOUT), instance, statement_id)
+    except asyncpg.PostgresError as error:
         raise Unavailable(f"Cannot cancel on {instance}: {safe_error_text(error)}.") from error

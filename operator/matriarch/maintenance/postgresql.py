@@ -161,9 +161,13 @@ class PostgresDatabase:
     async def reindex(self, pace: Pace, result: TaskResult) -> None:
         for database in await self._databases(result):
             async with self._reader(database) as reader:
-                await self._drop_leftovers(reader, result)
-                large = await health_collectors.list_large_relations(reader, health_rules.BLOAT_BYTES)
-                sizes, skipped = await health_collectors.read_relation_sizes(reader, large)
+                try:
+                    await self._drop_leftovers(reader, result)
+                    large = await health_collectors.list_large_relations(reader, health_rules.BLOAT_BYTES)
+                    sizes, skipped = await health_collectors.read_relation_sizes(reader, large)
+                except (*LOCKED, asyncpg.QueryCanceledError, asyncpg.InsufficientPrivilegeError) as error:
+                    result.log(f"Not checked in {database}: indexes ({safe_error_text(error)}).", "unfinished")
+                    continue
                 result.lines += tuple(check.note for check in skipped)
                 for index in sizes:
                     if index.is_index and any(health_rules.bloat(database, [index])):

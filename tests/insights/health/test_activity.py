@@ -11,10 +11,9 @@ import pytest
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.standalone.insights import open_source
 from matriarch.common.errors import Refused
+from matriarch.common.running_sessions import cancel_statement
 from matriarch.insights.postgresql import long_statements
-from matriarch.insights.postgresql.activity import cancel_statement
 from matriarch.insights.postgresql.health import health_findings
-from matriarch.insights.postgresql.reader import Reader
 from tests.insights.health.cli import document, matriarch
 from tests.insights.health.database import SECRET
 
@@ -46,7 +45,7 @@ async def refusal(database, statement_id):
     """Return why a superuser, such as the controller, does not cancel the statement."""
     connection = await asyncpg.connect(database.postgres.url(database.name, "postgres"))
     with pytest.raises(Refused) as refused:
-        await cancel_statement(Reader(connection, database.name, []), "db-1", statement_id)
+        await cancel_statement(connection.fetch, "db-1", statement_id)
     await connection.close()
     return refused.value.reason
 

@@ -1,5 +1,5 @@
 # ruff: noqa: S608 - queries are composed of constants only
-"""List the statements that are running on one instance, and cancel one of them."""
+"""List the statements that are running on one instance."""
 
 from __future__ import annotations
 
@@ -7,32 +7,17 @@ import asyncio
 import time
 from typing import Any
 
-import asyncpg
-
-from matriarch.common.activity import Activity, Cancellation, RunningStatement, oldest_first, statement_ended
-from matriarch.common.errors import Refused
+from matriarch.common.activity import Activity, RunningStatement, oldest_first
 from matriarch.common.insights import SkippedCheck
-from matriarch.insights.postgresql.own_work import CLIENT_SESSION, OWN_SESSION
+from matriarch.common.running_sessions import CLIENT_SESSION, ID, OBSTACLE, OBSTACLES, OWN_SESSION
 from matriarch.insights.postgresql.reader import Reader
 from matriarch.insights.redact import redact_running
 from matriarch.insights.shorten import shorten_all
 
 MAX_STATEMENTS = 200
 MAX_TEXT_BYTES = 4096
-END_SECONDS = 2.0
 
-_ID = "pid || '-' || to_hex((extract(epoch FROM query_start) * 1000000)::bigint)"
 _SYSTEM = f"(NOT {CLIENT_SESSION} OR {OWN_SESSION})"
-_OBSTACLE = f"""
-    CASE WHEN {OWN_SESSION} THEN 'own' WHEN state IS NULL THEN 'hidden' WHEN NOT {CLIENT_SESSION} THEN 'server'
-         WHEN state <> 'active' THEN 'idle' WHEN wait_event = 'SyncRep' THEN 'committing' END"""
-_OBSTACLES = {
-    "own": "It is one of Matriarch's own sessions.",
-    "hidden": "The session is hidden from this role.",
-    "server": "It belongs to replication or to PostgreSQL itself.",
-    "idle": "It runs no statement. Its transaction ends when the client commits, rolls back or disconnects.",
-    "committing": "It waits for a synchronous replica. Cancelling would confirm a commit that a failover can lose.",
-}
 
 # pg_locks shows the waits of all roles, while pg_stat_activity hides those of other roles. A parallel worker's wait
 # counts as its leader's. The text is read as bytes, because it has the encoding of the session's own database.
@@ -42,12 +27,12 @@ _SESSIONS = rf"""
         FROM (SELECT coalesce(leader_pid, pid) AS pid, min(waitstart) AS since
               FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted GROUP BY 1 ORDER BY 2 LIMIT 500) l),
     blocking AS (SELECT unnest(blocked_by) FROM waiting)
-    SELECT pid, {_ID} AS id, datname AS database, usename AS role, application_name AS application, state,
+    SELECT pid, {ID} AS id, datname AS database, usename AS role, application_name AS application, state,
            round(extract(epoch FROM clock_timestamp() - since)::numeric, 3)::float8 AS age_seconds,
            round(extract(epoch FROM clock_timestamp() - xact_start)::numeric, 3)::float8 AS transaction_seconds,
            wait_event_type || ':' || wait_event AS wait_event,
            round(coalesce(w.seconds, 0)::numeric, 3)::float8 AS waiting_seconds,
-           coalesce(w.blocked_by, '{{}}') AS blocked_by, {_SYSTEM} AS system, {_OBSTACLE} AS cancel_obstacle,
+           coalesce(w.blocked_by, '{{}}') AS blocked_by, {_SYSTEM} AS system, {OBSTACLE} AS cancel_obstacle,
            CASE WHEN state IS NOT NULL
                 THEN substr(replace(query, E'\\', E'\\\\')::bytea, 1, {MAX_TEXT_BYTES}) END AS query,
            octet_length(query) + 4 >= least({MAX_TEXT_BYTES},
@@ -64,12 +49,6 @@ _UNSEEN = f"""
     SELECT count(*) FILTER (WHERE backend_type IS NULL), count(*) FILTER (WHERE state = 'disabled')
     FROM pg_stat_activity WHERE NOT {_SYSTEM}
 """
-# PostgreSQL can signal only a process. One statement therefore checks the ID and sends the signal, microseconds apart.
-_CANCEL = f"""
-    SELECT pid, obstacle, CASE WHEN obstacle IS NULL THEN pg_cancel_backend(pid) END AS signalled
-    FROM (SELECT pid, {_OBSTACLE} AS obstacle FROM pg_stat_activity WHERE {_ID} = $1 AND state <> 'idle' OFFSET 0) found
-"""
-_STILL_RUNNING = f"SELECT FROM pg_stat_activity WHERE {_ID} = $1 AND state = 'active'"
 
 
 async def read_activity(reader: Reader, instance: str, limit: int = MAX_STATEMENTS) -> Activity:
@@ -89,28 +68,6 @@ async def read_activity(reader: Reader, instance: str, limit: int = MAX_STATEMEN
     return Activity(time.time(), await asyncio.to_thread(_statements, rows, instance), skipped)
 
 
-async def cancel_statement(reader: Reader, instance: str, statement_id: str) -> Cancellation:
-    """Cancel the statement if it still runs, and wait briefly for its end. Raises Refused or one of `reader.ERRORS`."""
-    try:
-        rows = await reader.fetch(_CANCEL, statement_id)
-    except asyncpg.InsufficientPrivilegeError:
-        message = "Cancelling needs the statement's role or pg_signal_backend. A superuser's needs a superuser."
-        raise Refused(message, reason="Forbidden") from None
-    pid, obstacle, signalled = rows[0] if rows else (0, None, False)
-    if obstacle:
-        raise Refused(f"Process {pid} was not cancelled. {_OBSTACLES[obstacle]}", reason="NotCancellable")
-    if not signalled:
-        raise statement_ended()
-    deadline = time.monotonic() + END_SECONDS
-    while await reader.fetch(_STILL_RUNNING, statement_id):
-        if time.monotonic() > deadline:
-            message = f"Process {pid} on {instance} got the cancel signal, but its statement is still running."
-            return Cancellation(statement_id, instance, pid, ended=False, message=message)
-        await asyncio.sleep(0.05)
-    message = f"Cancelled the statement of process {pid} on {instance}."
-    return Cancellation(statement_id, instance, pid, ended=True, message=message)
-
-
 def _statements(rows: list[Any], instance: str) -> tuple[RunningStatement, ...]:
     """A long text takes milliseconds, and sessions that pile up mostly share theirs, so each is handled once."""
     texts = {raw: redact_running(raw.decode(errors="replace")) for raw in {row["query"] for row in rows} if raw}
@@ -122,7 +79,7 @@ def _statement(row: Any, instance: str, query: str | None, summary: str | None) 
     fields = {name: value for name, value in row.items() if name != "total"}
     fields |= {
         "blocked_by": tuple(sorted(set(row["blocked_by"]))),
-        "cancel_obstacle": _OBSTACLES.get(row["cancel_obstacle"]),
+        "cancel_obstacle": OBSTACLES.get(row["cancel_obstacle"]),
         "query": query,
     }
     return RunningStatement(instance=instance, summary=summary, **fields)

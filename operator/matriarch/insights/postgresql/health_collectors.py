@@ -8,9 +8,9 @@ Each raises one of `reader.ERRORS` if its query fails.
 from __future__ import annotations
 
 from matriarch.common.insights import SkippedCheck
+from matriarch.common.running_sessions import CLIENT_SESSION
 from matriarch.insights.postgresql import health_facts as facts
 from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
-from matriarch.insights.postgresql.own_work import CLIENT_SESSION
 from matriarch.insights.postgresql.reader import USER_SCHEMA, Reader
 
 MAX_SEQUENCES = 10_000

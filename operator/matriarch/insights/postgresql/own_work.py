@@ -1,4 +1,4 @@
-"""Tell the application's sessions and statements from those of Matriarch and other tools. Pure.
+"""Tell the application's statements from those of Matriarch and other tools. Pure.
 
 In a cluster, Matriarch has its own roles or switches statement tracking off. With a URL it shares the application's
 role, and `pg_stat_statements` does not record the application name, so only the text identifies its statements.
@@ -9,16 +9,6 @@ from __future__ import annotations
 import re
 
 from matriarch.insights.redact import command
-
-OWN_SESSION = (
-    "(coalesce(usename, '') ~ '^matriarch_'"
-    " OR coalesce(application_name, '') ~ '^matriarch($| |-monitor$|-search$|_pooler$)')"
-)
-"""A condition on `pg_stat_activity`."""
-CLIENT_SESSION = (
-    "(datid IS NOT NULL AND usesysid IS NOT NULL AND coalesce(backend_type, 'client backend') = 'client backend')"
-)
-"""Likewise. The type of another role's session can be hidden."""
 
 _SESSION_COMMANDS = re.compile("begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate")
 _MONITORING = re.compile(

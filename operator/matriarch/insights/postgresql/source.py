@@ -18,9 +18,10 @@ from typing import TYPE_CHECKING
 from matriarch.common.activity import Activity, Cancellation, QueryList
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
+from matriarch.common.running_sessions import cancel_statement
 from matriarch.insights.history import HistoryStore, Key, Usage
 from matriarch.insights.postgresql import statistics
-from matriarch.insights.postgresql.activity import cancel_statement, read_activity
+from matriarch.insights.postgresql.activity import read_activity
 from matriarch.insights.postgresql.reader import open_reader
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.traffic import Traffic
@@ -138,7 +139,7 @@ class PostgresSource:
     async def cancel(self, statement_id: str) -> Cancellation:
         async with open_reader(self._server.connect, self._server.statistics_database, []) as reader:
             (await read_activity(reader, self._server.instance)).cancellable(statement_id)
-            return await cancel_statement(reader, self._server.instance, statement_id)
+            return await cancel_statement(reader.fetch, self._server.instance, statement_id)
 
     async def _sample_statements(self, connection: Connection, now: float) -> None:
         self._mean_query_ms = None

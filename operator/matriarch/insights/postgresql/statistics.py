@@ -11,9 +11,9 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.running_sessions import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.history import Counters, Key, Limits, Snapshot, StatementText, Usage
 from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
-from matriarch.insights.postgresql.own_work import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.postgresql.server import Connect, Server
 
 if TYPE_CHECKING:

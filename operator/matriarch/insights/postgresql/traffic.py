@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, NamedTuple
 import asyncpg
 
 from matriarch.common.errors import Refused
+from matriarch.common.running_sessions import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.history import Key
 from matriarch.insights.postgresql import statistics
-from matriarch.insights.postgresql.own_work import CLIENT_SESSION, OWN_SESSION, is_workload
+from matriarch.insights.postgresql.own_work import is_workload
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.redact import redact
 
