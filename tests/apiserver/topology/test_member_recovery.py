@@ -201,6 +201,13 @@ async def test_the_volumes_of_a_shard_that_is_only_down_are_kept(world, orders, 
     assert (await shard.resource())["spec"]["deletionPolicy"] == "Delete"
 
 
+async def test_a_shard_is_not_recreated_before_its_volumes_are_erased(world, orders):
+    await replace(orders, name="orders-s2").reconcile(3)
+    await world.kube.delete("DatabaseCluster", world.namespace, "orders-s2")
+    await orders.reconcile()
+    assert await orders.get("DatabaseCluster", "orders-s2") is None
+
+
 async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world, store):
     tables = [{"name": f"t{secrets.token_hex(24)}", "key": "id"} for _ in range(60)]
     spec = {**SPEC, "replication": {"mode": "sharded", "sharded": {"engine": "fdw", "shards": 2, "tables": tables}}}

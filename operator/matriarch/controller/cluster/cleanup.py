@@ -40,7 +40,7 @@ async def sweep(key: Key, env: Env) -> float | None:
     )
     if lease is not None and (lease["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) != key.name:
         lease = None  # a foreign Lease that happens to have this name
-    erase = _is_to_be_erased(claims, lease)
+    erase = is_to_be_erased(claims, lease)
     for pod in pods:
         if "deletionTimestamp" not in pod["metadata"]:
             log.info("%s was deleted: stopping Pod %s", key, pod["metadata"]["name"])
@@ -62,7 +62,7 @@ async def sweep(key: Key, env: Env) -> float | None:
     return await _erase(key, env, pods, claims, lease)
 
 
-def _is_to_be_erased(claims: list[Object], lease: Object | None) -> bool:
+def is_to_be_erased(claims: list[Object], lease: Object | None) -> bool:
     """Return whether the Lease and every claim record the policy `Delete`. Any other or missing value keeps all data.
 
     The data is also kept if the Lease is missing or was restored from a copy. In that case the claims were restored

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from matriarch.controller.backup.context import is_finished
+from matriarch.controller.cluster.cleanup import is_to_be_erased
 from matriarch.controller.env import Env
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology.backups import child_name
@@ -58,9 +59,11 @@ async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env
 async def _has_no_data(view: TopologyView, member: str, env: Env) -> bool:
     if member in view.members:
         return view.member_facts(member, "Active").verdict.reason == "DataMissing"
-    labels = {names.CLUSTER_LABEL: member_cluster(view.blueprint.name, member)}
-    claims = await env.kube.list("PersistentVolumeClaim", view.blueprint.namespace, labels)
-    return all("deletionTimestamp" in claim["metadata"] for claim in claims)
+    namespace, cluster = view.blueprint.namespace, member_cluster(view.blueprint.name, member)
+    claims = await env.kube.list("PersistentVolumeClaim", namespace, {names.CLUSTER_LABEL: cluster})
+    # A member that is created while its volumes are being erased would finish the erasure, and start empty.
+    is_erasing = is_to_be_erased(claims, await env.kube.get("Lease", namespace, cluster))
+    return is_erasing or all("deletionTimestamp" in claim["metadata"] for claim in claims)
 
 
 def _problem(parent: str, member: str) -> Problem:
