@@ -27,24 +27,14 @@ export function findingKind({ id }) {
   return id === "n-plus-one" ? "N+1 queries" : format.words(id);
 }
 
-// The server keeps a query's tables out of the title, because only users who may see the plan may know them.
-export function findingTitle({ title, plan }) {
-  const steps = (plan ?? "").matchAll(/\b(?:Scan|Insert|Update|Delete|Merge)(?: using \S+)? on (\S+).*\(cost=/g);
-  const tables = [...new Set([...steps].map(([, table]) => table))];
-  const listed = tables.slice(0, 3).join(", ") + (tables.length > 3 ? ` and ${tables.length - 3} more` : "");
-  return listed ? title.replace(/^A query /, () => `A query on ${listed} `) : title;
-}
-
 export function findingHeadline(finding) {
-  const { severity, database, basis } = finding;
-  const title = findingTitle(finding);
+  const { severity, database, basis, title } = finding;
   const kind = [findingKind(finding), basis, database].filter(Boolean).join(" · ");
   return [badge(severity, format.words(severity)), h("div", h("strong", title), h("p.muted", kind)), icon("chevron")];
 }
 
 export function findingSummary(cluster, finding) {
-  const { severity } = finding;
-  const title = findingTitle(finding);
+  const { severity, title } = finding;
   const key = findingKey(finding);
   const text = h(
     "div",

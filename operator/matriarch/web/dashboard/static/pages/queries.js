@@ -18,15 +18,22 @@ const ORDERS = new Map([
   ["rowsPerCall", "Rows"],
 ]);
 
+const summary = (q) => q.summary ?? q.query?.slice(0, 160);
+
 export function queriesPage({ cluster, params, overview }) {
   if (overview.summary.engine === "sqlite") {
     const link = h("a", { href: clusterLink(cluster, "findings") }, "See the findings about the schema");
     return h("div.card", emptyState("queries", "SQLite keeps no statement statistics", link));
   }
-  const findings = api.insights(cluster, 60_000).data?.findings ?? [];
+  const report = api.insights(cluster, 60_000);
+  const findings = report.data?.findings ?? [];
+  const range = selectedRangeName(params);
+  const listed = api.queries(cluster, range);
+  // The monitor of an image from 0.3 has only the report, which covers the last hour.
+  const resource = listed.error && !listed.data && range === "1h" ? report : listed;
   return [
     h("div.row", rangeSelector(params)),
-    withData(api.queries(cluster, selectedRangeName(params)), "queries", (list) =>
+    withData(resource, "queries", (list) =>
       list.queries.length
         ? [queryTextNotice(list, cluster), queryList(list, findings, params), notesCard(list.notes)]
         : h("div.card", emptyState("queries", "No statements were recorded in this range", ...list.notes)),
@@ -42,7 +49,7 @@ function queryList({ queries, windowSeconds }, findings, params) {
   const findingsOf = (q) =>
     findings.filter(({ queryId, database }) => queryId === q.id && (database ?? q.database) === q.database);
   const columns = [
-    { title: "Query", class: "wide", cell: (q) => queryLink(q.id, q.summary, `Query ${q.id}`, q.id === params.open) },
+    { title: "Query", class: "wide", cell: (q) => queryLink(q.id, summary(q), `Query ${q.id}`, q.id === params.open) },
     { title: "Finding", cell: (q) => findingsOf(q).slice(0, 1).map(kindBadge) },
     { title: "Share of time", class: "numeric", cell: (q) => h("div.share", meter(q.share), format.percent(q.share)) },
     { title: "Mean", class: "numeric", cell: (q) => format.milliseconds(q.meanMs) },
