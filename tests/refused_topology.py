@@ -77,7 +77,7 @@ TOPOLOGY: tuple[Bad, ...] = (
         "another version with members",
         {"replication": SHARDED, "version": "18"},
         "spec.version",
-        "version cannot change in a multi-primary or sharded cluster: create a new cluster and move the data",
+        "version cannot change in a multi-primary or sharded cluster: create a new cluster and move the data (`matriarch topology plan`)",
         old={"replication": SHARDED},
         twin=False,
     ),

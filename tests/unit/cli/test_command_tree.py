@@ -46,9 +46,11 @@ WAITING = {
     "site switchover": "orders",
     "switchover": "orders",
     "writers compare": "orders",
+    "writers home": "orders --to w2",
     "writers repair": "orders --from w1",
 }
 NOT_WAITING = {
+    "activity": "orders",
     "audit": "orders",
     "backups": "orders",
     "dashboard": "orders --no-browser",
@@ -62,6 +64,7 @@ NOT_WAITING = {
     "report": "orders",
     "restart": "orders",
     "status": "orders",
+    "topology plan": "orders --mode sharded",
 }
 KUBERNETES = WAITING | NOT_WAITING
 
