@@ -1,7 +1,7 @@
 """Measure the Citus engine beside tables that were distributed by hand on the same three servers.
 
 Matriarch adds nothing to a query's path. Its cost is the controller, which runs only during Matriarch's rounds: a
-reconcile every five seconds, and a restore point in the first round.
+reconcile every five seconds, and one restore point in the 50 seconds of all rounds.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ async def run(servers: CitusServers, migrations: Path, rounds: int, seconds: flo
     return {"version": version, "tps": round(ours), "tps_by_hand": round(by_hand), "ratio": round(ours / by_hand, 3)}
 
 
-def measure(rounds: int = 6, seconds: float = 5.0) -> dict[str, Any]:
+def measure(rounds: int = 10, seconds: float = 5.0) -> dict[str, Any]:
     if not (image := os.environ.get(IMAGE_VARIABLE)):
         return {"skipped": f"set {IMAGE_VARIABLE} to a local image that has Citus"}
 
