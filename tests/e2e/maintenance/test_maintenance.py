@@ -1,6 +1,5 @@
 """A MaintenanceSchedule and `matriarch maintain` on one PostgreSQL and one SQLite cluster, with real Jobs."""
 
-import asyncio
 import json
 import os
 import re
@@ -36,6 +35,8 @@ SQLITE_SESSIONS = """
     CREATE TABLE Session (id TEXT PRIMARY KEY, expires DATETIME);
     INSERT INTO Session VALUES ('a', 1700000000000), ('b', '2024-01-01T00:00:00.000+00:00'), ('c', 4000000000000)
 """
+# Runs in its own process, because asyncpg leaves the socket of a refused TLS login open.
+LOGIN = "import asyncio, asyncpg, sys; asyncio.run(asyncpg.connect(sys.argv[1]))"
 QUERY = (
     "import apsw, json, sys; "
     "print(json.dumps(apsw.Connection('/var/lib/matriarch/sqlite/app.db').execute(sys.argv[1]).fetchall()))"
@@ -156,8 +157,9 @@ def test_the_log_reviews_cover_all_instances_and_the_pooler(kubectl, namespace):
             shop.database().execute(statement)
     for pod in ("shop-1", "shop-2", poolers[0]):
         address = kubectl.need("pod", pod, namespace)["status"]["podIP"]
-        with pytest.raises(asyncpg.PostgresError):
-            asyncio.run(asyncpg.connect(host=address, user="hunter2", password="x", database="app", ssl="require"))
+        url = f"postgresql://hunter2:x@{address}/app?sslmode=require"
+        login = subprocess.run([sys.executable, "-c", LOGIN, url], capture_output=True, timeout=60, check=False)
+        assert b"asyncpg.exceptions." in login.stderr
 
     report = maintain(shop, "--task", "error-log,security-review")
     print(json.dumps(report, indent=1))
