@@ -57,11 +57,15 @@ _RELATED = """
                  WHERE contype = 'f' AND (conrelid = ANY($1) OR confrelid = ANY($1)))
 """
 _PARTITIONS = "SELECT ARRAY(SELECT relid::oid FROM unnest($1::oid[]) AS parent, pg_partition_tree(parent))"
-ADVANCE_SEQUENCE = """
-    SELECT setval(seqrelid, least($2, seqmax)) FROM pg_sequence
-    WHERE seqrelid = $1::text::regclass AND seqincrement > 0
-      AND $2 >= coalesce(pg_sequence_last_value(seqrelid), seqstart)
+_ADVANCE_SEQUENCE = """
+    SELECT setval(seqrelid, least($2, seqmax)) FROM pg_sequence, {sequence}
+    WHERE seqrelid = $1::text::regclass AND seqincrement > 0 AND $2 >= last_value
 """
+
+
+async def advance_sequence(session: Session, sequence: str, highest: int | None) -> None:
+    """Continue after `highest`, unless the sequence is further ahead. PostgreSQL has quoted its name."""
+    await session.execute(_ADVANCE_SEQUENCE.format(sequence=sequence), sequence, highest)
 
 
 async def tables_read_by_load(session: Session, tables: Sequence[TargetTable]) -> set[int]:
@@ -134,4 +138,4 @@ async def advance_sequences(session: Session, source: Source, plan: TablePlan) -
     """Advance the table's sequences past every ID that SQLite has given out. A sequence never moves back."""
     for name, column in plan.columns.items():
         if column.sequence is not None and (highest := source.highest_id(plan.source, name)) is not None:
-            await session.execute(ADVANCE_SEQUENCE, column.sequence, highest)
+            await advance_sequence(session, column.sequence, highest)

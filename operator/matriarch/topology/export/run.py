@@ -139,7 +139,7 @@ async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: C
         for column in table.columns:
             if column.sequence is not None and column.type.name in ("int2", "int4", "int8"):
                 highest = await target.fetchval(f"SELECT max({quote(column.name)}) FROM {table.identifier}")  # noqa: S608
-                await target.execute(load.ADVANCE_SEQUENCE, column.sequence, highest)
+                await load.advance_sequence(target, column.sequence, highest)
 
 
 async def _verify(

@@ -19,6 +19,11 @@ SELECT id::text FROM matriarch.relations JOIN pg_sequence ON seqrelid = id
  WHERE seqincrement > 4
    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = id AND deptype = 'i')
 """
+_REPLICA_TRIGGERS = """
+SELECT format('%I on %s', tgname, tgrelid::regclass) FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+ WHERE tgenabled IN ('A', 'R') AND tgtype & 1 = 1 AND NOT tgisinternal
+   AND pronamespace::regnamespace::text NOT IN ('matriarch', 'pglogical')
+"""
 _EMPTY_VIEWS = "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND NOT relispopulated"
 _MESSAGES = {
     "HomesDiffer": "Deletes cannot cascade over the foreign keys from {}. Give both tables the same home writer.",
@@ -38,6 +43,7 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
         "ViewNotPopulated": empty[0].union(*empty) - empty[0].intersection(*empty),
     }
     return (
+        *await read_replica_triggers(sessions[0]),
         *await read_missing_tables(sessions[0], topology.tables),
         *(
             Problem(reason, _MESSAGES[reason].format(", ".join(sorted(names)[:10])))
@@ -45,6 +51,16 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
             if names
         ),
     )
+
+
+async def read_replica_triggers(session: Connection) -> list[Problem]:
+    """Report the application's row triggers that fire for incoming changes. This works on any database."""
+    names = sorted(await _names(session, _REPLICA_TRIGGERS))
+    message = (
+        "Triggers with ENABLE ALWAYS or ENABLE REPLICA fire for other writers' changes, and the writers differ if they "
+        f"change rows. Use a plain ENABLE TRIGGER for {', '.join(names)}."
+    )
+    return [Problem("ReplicaTriggers", message)] if names else []
 
 
 async def _names(session: Connection, query: str) -> set[str]:

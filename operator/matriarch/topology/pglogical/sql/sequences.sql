@@ -181,8 +181,11 @@ END $$;
 CREATE OR REPLACE FUNCTION matriarch.last_used(target regclass) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    direction integer := (SELECT sign(seqincrement) FROM pg_sequence WHERE seqrelid = target);
-    furthest bigint := pg_sequence_last_value(target);
+    s record := matriarch.read_sequence(target);
+    direction integer := s.direction;
+    -- pg_sequence_last_value() is NULL after an alignment or a RESTART, however many values were drawn before.
+    furthest numeric := coalesce((SELECT next - direction FROM matriarch.seed_sequences
+                                   WHERE id = target AND matriarch.is_unused(target, next)), s.used);
     filled record;
     value bigint;
 BEGIN
@@ -198,5 +201,5 @@ BEGIN
                        filled.id) INTO value;
         furthest := greatest(furthest * direction, value * direction) * direction;
     END LOOP;
-    RETURN furthest;
+    RETURN CASE WHEN abs(furthest) <= 9223372036854775807 THEN furthest END;
 END $$;
