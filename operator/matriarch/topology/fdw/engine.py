@@ -15,7 +15,7 @@ from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.postgres.config.settings import SERIALIZABLE_WRITES
 from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Members, MemberState, Outcome, Problem
-from matriarch.topology.fdw import isolation, rebalance, shards
+from matriarch.topology.fdw import bypasses, isolation, rebalance, shards
 from matriarch.topology.fdw import move as moves
 from matriarch.topology.fdw.coordinator import (
     Catalog,
@@ -102,6 +102,7 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
         is_deploying = journal.operation is not None and journal.operation.type == "migrate"
         problems += _changed_keys(catalog, topology)
         problems += [] if is_deploying else await _unsharded_tables(coordinator, topology)
+        warnings += await bypasses.read_warnings(coordinator)
         warnings += await read_missing_tables(coordinator, topology.tables)
     if not await coordinator.fetchval("SELECT current_setting($1, true)", SERIALIZABLE_WRITES):
         warnings.append(isolation.WEAK_ISOLATION)

@@ -19,8 +19,8 @@ from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import literal, quote
-from matriarch.topology.engine import Members
-from matriarch.topology.fdw import ddl, foreign_keys
+from matriarch.topology.engine import Members, Obstacle
+from matriarch.topology.fdw import bypasses, ddl, foreign_keys
 from matriarch.topology.fdw import migration_rules as rules
 from matriarch.topology.fdw.coordinator import Catalog
 from matriarch.topology.fdw.dependencies import ObjectId
@@ -28,7 +28,7 @@ from matriarch.topology.fdw.installation import SCRATCH, TEMPLATES, bucket_schem
 from matriarch.topology.fdw.migration_rules import UnsupportedError
 from matriarch.topology.fdw.shards import read_shard
 from matriarch.topology.fdw.shared_objects import changes, read_shared_objects
-from matriarch.topology.fdw.templates import Template, read_templates, read_unsharded
+from matriarch.topology.fdw.templates import Template, read_sharded, read_templates, read_unsharded
 
 _CHANGED_ROUTERS = """
 WITH definitions AS (
@@ -80,9 +80,11 @@ class StepTransaction:
     templates: Mapping[str, Template] = field(default_factory=dict)
     is_sharing: bool = False  # The shards get no types and schemas before the first sharded table.
     _is_locked: bool = False
+    _skipped_before: Sequence[Obstacle] = ()
 
     async def start(self) -> None:
         self.templates = await read_templates(self.session)
+        self._skipped_before = await self._skipped_triggers()
         self.is_sharing = bool(self.templates or await self.session.fetch("SELECT FROM matriarch_fdw.shared LIMIT 1"))
         for shard in self.shards:
             await self.session.execute(
@@ -207,6 +209,10 @@ class StepTransaction:
                 "reference tables, and what a superuser creates, exist only on the coordinator"
             ) from error
 
+    async def _skipped_triggers(self) -> list[Obstacle]:
+        found = await bypasses.skipped_triggers(self.session, await read_sharded(self.session))
+        return bypasses.not_accepted(found, self.topology)
+
     async def finish(self, digest: str) -> None:
         """Check for changes that bypassed the templates, guard new tables, and record the step on every member."""
         session = self.session
@@ -216,6 +222,8 @@ class StepTransaction:
                 f"Sharded table {bypassed} was changed indirectly, such as by a DO block or CASCADE. The shards follow "
                 "only plain statements about tables and indexes"
             )
+        if skipped := [each.message for each in await self._skipped_triggers() if each not in self._skipped_before]:
+            raise rules.SpecChangeNeededError(". ".join(skipped))
         await guard_reference_tables(session)
         shared = await session.fetchval("SELECT count(*) FROM matriarch_fdw.shared")
         values = f"({self.catalog.version + 1}, {literal(digest)}, {shared})"

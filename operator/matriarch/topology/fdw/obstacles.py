@@ -10,6 +10,7 @@ import asyncpg
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.topology.engine import Obstacle
+from matriarch.topology.fdw.bypasses import not_accepted, skipped_triggers, unfiltered_roles
 from matriarch.topology.fdw.dependencies import ObjectId, describe, search_path
 from matriarch.topology.fdw.dependents import find_dependents
 from matriarch.topology.fdw.migration_rules import table_refusals, unenforced_message
@@ -45,6 +46,9 @@ async def read_obstacles(
             if table.id in unsharded and not await _can_hash_key(session, table)
         ]
         found += [Obstacle(message) async for message in _dependency_obstacles(session, topology.owner, unsharded)]
+        known, skipped = [await skipped_triggers(session, each) for each in (sharded, {**sharded, **unsharded})]
+        found += not_accepted([each for each in skipped if each not in known], topology)
+        found += await unfiltered_roles(session, unsharded)
     return [Obstacle(f"{each.message}.", each.unenforced) for each in found]
 
 

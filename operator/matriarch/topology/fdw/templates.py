@@ -111,9 +111,14 @@ async def read_unsharded(session: Connection, declared: Sequence[Table]) -> dict
     return {oid: by_name[schema, name] for oid, schema, name in rows if (schema, name) in by_name}
 
 
+async def read_sharded(session: Connection) -> dict[int, Table]:
+    """Return the sharded tables, by the OID of their template."""
+    return {oid: Table(schema=schema, name=name, key=key) for oid, schema, name, key in await session.fetch(_SHARDED)}
+
+
 async def read_templates(session: Connection) -> dict[str, Template]:
     """Return the templates by name. The session must be the owner's, because the owner controls the search path."""
-    tables = {oid: Table(schema=schema, name=name, key=key) for oid, schema, name, key in await session.fetch(_SHARDED)}
+    tables = await read_sharded(session)
     return {template.name: template for template in await describe_tables(session, tables)}
 
 
