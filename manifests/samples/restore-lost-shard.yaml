@@ -6,7 +6,7 @@ metadata:
 spec:
   source:
     schedule:
-      name: nightly # the parent's
+      name: orders-nightly # the parent's
   target:
     cluster: orders-s2
   inPlace:

@@ -27,15 +27,15 @@ __all__ = ["cluster_world", "engine"]
 WRITERS = {"mode": "multi-primary", "multiPrimary": {"homeWriter": "w1"}}
 
 
-async def start(world):
-    spec = {"source": {"store": {"s3": S3}}, "target": {"cluster": "orders", "overrides": {"replication": WRITERS}}}
+async def start(world, replication=WRITERS):
+    spec = {"source": {"store": {"s3": S3}}, "target": {"cluster": "orders", "overrides": {"replication": replication}}}
     await world.kube.create({"kind": "Restore", "metadata": {"name": "in", "namespace": world.namespace}, "spec": spec})
     return await advance(world)
 
 
-async def advance(world, **of_member):
+async def advance(world, member="w1", **of_member):
     if of_member:
-        await world.kube.patch("Restore", world.namespace, "in-w1", {"status": of_member}, subresource="status")
+        await world.kube.patch("Restore", world.namespace, f"in-{member}", {"status": of_member}, subresource="status")
     for _ in range(2):
         await reconcile_restore(Key("Restore", world.namespace, "in"), world.env)
     return (await world.get("Restore", "in"))["status"]
@@ -75,6 +75,24 @@ async def test_obstacles_fail_the_restore_before_the_engine_starts(cluster_world
     assert status["error"]["reason"] == "ConversionBlocked"
     assert "Table a. Table b." in status["error"]["message"]
     assert (engine.seen, list(await members(cluster_world))) == (None, ["orders-w1"])
+
+
+@pytest.mark.parametrize("member", ["w1", "co"])
+async def test_the_cluster_gets_all_settings_of_the_restore(cluster_world, member):
+    table = {"name": "token", "schemaName": "auth"}
+    writers = {
+        "compareSchedule": "never",
+        "conflictResolution": "last-write-wins",
+        "tables": [table | {"uniqueKeys": "random"}],
+    }
+    sharded = {"engine": "fdw", "serializable": False, "tables": [table | {"key": "id"}]}
+    replication = {
+        "w1": {"mode": "multi-primary", "multiPrimary": writers},
+        "co": {"mode": "sharded", "sharded": sharded},
+    }[member]
+    await start(cluster_world, replication)
+    await advance(cluster_world, member, step=conversion.Step.CREATE, checked={"postgresVersion": "17.2"})
+    assert (await cluster_world.resource())["spec"]["replication"] == replication
 
 
 async def test_an_existing_cluster_is_left_alone(cluster_world):

@@ -1,6 +1,7 @@
 """An ordinary cluster becomes multi-primary or sharded by the manifests that `matriarch topology plan` prints."""
 
 import contextlib
+import json
 import os
 import subprocess
 import sys
@@ -104,7 +105,8 @@ def move_home_under_load(cluster, writer):
     for thread in threads:
         thread.start()
     try:
-        matriarch(cluster, "writers", "home", "--to", writer, "--timeout", "120")
+        printed = matriarch(cluster, "writers", "home", "--to", writer, "--timeout", "120", "--output", "json")
+        assert json.loads(printed) == {"homeWriter": writer, "service": "new-home"}
         moved = len(values)
         wait("writes on the new home", lambda: len(values) > moved + 100 or None, timeout=60)
     finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 
 import asyncpg
 import pytest
@@ -52,7 +53,8 @@ async def refusal(database, statement_id):
 
 async def test_the_command_lists_a_blocking_chain_without_values(database):
     async with database.blocking_chain() as (idle, migration, query):
-        found = {each["pid"]: each for each in document("activity", "--url", database.url)["statements"]}
+        listed = json.loads(matriarch("activity", "--url", database.url, "--output", "json"))
+        found = {each["pid"]: each for each in listed["statements"]}
         text = matriarch("activity", "--url", database.url)
         assert await refusal(database, found[idle]["id"]) == "NotCancellable"
     assert {pid: each["blockedBy"] for pid, each in found.items()} == {idle: [], migration: [idle], query: [migration]}

@@ -89,7 +89,7 @@ async def read_copies(schedule: Object, context: BackupContext, env: Env) -> Mem
         for c in status.get("conditions") or ()
         if c["type"] == "Restorable"
     ]
-    worst = sorted(restorable, key=lambda c: ("False", "Unknown", "True").index(c.status))[:1]
+    worst = sorted(restorable, key=lambda c: ["False", "Unknown", "True"].index(c.status))[:1]
     if worst and worst[0].status == "True" and len(restorable) < len(copies):
         worst = [Condition("Restorable", "Unknown", "NotDrilled", "Not every member has been drilled yet.")]
     return MembersReport({key: value for key, value in fields.items() if value}, tuple(worst), retention_state(copies))
