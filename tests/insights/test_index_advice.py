@@ -277,3 +277,47 @@ async def test_unreadable_texts_are_a_skipped_check(pg: Postgres) -> None:
     await pg.execute(report.skipped[0].fix.partition("run ")[2].rstrip("."), "postgres", "postgres")
     report = await report_on(pg)
     assert (len(found(report)), report.skipped) == (1, ())
+
+
+NO_MATCH = "lower(state) NOT IN ('done', 'failed', 'queued')"  # The planner expects most rows to match.
+WIDE_RANGE = f"SELECT * FROM jobs WHERE at BETWEEN '2019-01-01' AND '2030-01-01' AND {NO_MATCH} ORDER BY at LIMIT 10"
+
+
+@pytest.mark.parametrize(
+    ("change", "query"),
+    [
+        pytest.param("", WIDE_RANGE, id="wide range"),
+        pytest.param(
+            """ALTER TABLE jobs ADD tenant int DEFAULT 7, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+            CREATE POLICY own ON jobs USING (tenant = current_setting('app.tenant')::int)""",
+            WIDE_RANGE,
+            id="policy",
+        ),
+        pytest.param(
+            "ALTER TABLE jobs ALTER customer TYPE int USING CASE WHEN id % 2 = 0 THEN 0 ELSE id % 1000 END",
+            f"SELECT * FROM jobs WHERE customer = 0 AND {NO_MATCH} ORDER BY at LIMIT 10",
+            id="largest customer",
+        ),
+        pytest.param(
+            'ALTER TABLE jobs DROP attrs, DROP tags, DROP "Name", ALTER id TYPE bigint',
+            f"WITH j AS MATERIALIZED (SELECT * FROM jobs ORDER BY at) SELECT * FROM j WHERE {NO_MATCH} LIMIT 3",
+            id="CTE",
+        ),
+    ],
+)
+async def test_advice_holds_if_a_scan_is_longer_than_planned(pg: Postgres, change: str, query: str) -> None:
+    await pg.execute(f"{change}; ANALYZE jobs")
+    session = "SET app.tenant = 7"
+    report = await report_on(pg, query, "SELECT max(at) FROM jobs WHERE customer = 5", session=session)
+    before = await buffers(pg, query, session)
+    for finding in found(report):
+        await pg.execute(finding.sql)
+    assert await buffers(pg, query, session) < before * 1.5
+
+
+@pytest.mark.parametrize("condition", ["id / customer = 777", "code::int = 777"])
+async def test_an_expression_that_can_fail_is_not_advised(pg: Postgres, condition: str) -> None:
+    await pg.execute("""CREATE TABLE codes AS
+        SELECT id, customer, CASE customer WHEN 0 THEN 'none' ELSE id::text END AS code FROM jobs; ANALYZE codes""")
+    report = await report_on(pg, f"SELECT * FROM codes WHERE customer <> 0 AND {condition}")
+    assert (found(report), len(found(report, "index-not-advised"))) == ([], 1)

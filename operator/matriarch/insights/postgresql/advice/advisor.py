@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from matriarch.common.errors import Unavailable
-from matriarch.insights.postgresql.advice.candidates import Candidate
+from matriarch.insights.postgresql.advice.candidates import FAILING_EXPRESSION, Candidate
 from matriarch.insights.postgresql.advice.late_rows import cautious_cost
 from matriarch.insights.postgresql.advice.probes import Probe
 from matriarch.insights.postgresql.advice.results import Advice, Gain
@@ -63,6 +63,8 @@ class Advisor:
         for candidate in ordered:
             await self._create(candidate)
         self._outcomes = await self._evaluate(self._everyone)
+        for candidate in [one for one in self._indexes if one.can_fail]:
+            await self._reject(replace(self._advice(candidate), objection=FAILING_EXPRESSION))
         await self._reject_risky()
         await self._prune()
         await self._prune()  # An index may have stayed only to protect a statement from one that is now removed.

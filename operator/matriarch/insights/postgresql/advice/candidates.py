@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from matriarch.insights.postgresql.catalog import Index
-from matriarch.insights.postgresql.conditions import RANGES, Comparison, IndexKey, comparisons, orderings
+from matriarch.insights.postgresql.conditions import CONSTANT, RANGES, Comparison, IndexKey, comparisons, orderings
 from matriarch.insights.postgresql.plans import Plan, Table
+from matriarch.insights.redact import tokenize
 
 MAX_COLUMNS = 4
+FAILING_EXPRESSION = (
+    "The index would evaluate its expression for every row. If that raises an error, as a cast or a division can, "
+    "the build or a later write fails. Create it only if all values are valid, or as a partial index."
+)
 
+_NEVER_FAILS = re.compile(
+    rf"(?:{CONSTANT}|[(), ]|\|\||[-#]>>?|::(?:text(?:\[\])?|bpchar|date|regconfig)\b|BOTH FROM"
+    r"|(?:lower|upper|md5|length|reverse|[blr]trim|TRIM|COALESCE|GREATEST|LEAST|date|date_trunc|to_tsvector)\()*"
+)
 _REVERSED = {"": "DESC", "DESC": "", "NULLS FIRST": "DESC NULLS LAST", "DESC NULLS LAST": "NULLS FIRST"}
 
 
@@ -27,6 +37,20 @@ class Candidate(NamedTuple):
     @property
     def columns(self) -> set[str]:
         return {column for key in self.keys for column in key.columns}
+
+    @property
+    def can_fail(self) -> bool:
+        """Whether a key has an operation that is not known to accept every value."""
+        for key in self.keys:
+            texts = ["", *(token.text for token in tokenize(key.expression)), ""]
+            operations = (
+                text
+                for before, text, after in zip(texts, texts[1:], texts[2:], strict=False)
+                if text not in key.columns or before == "::" or after == "("
+            )
+            if not _NEVER_FAILS.fullmatch("".join(operations)):
+                return True
+        return False
 
     def definition(self, storage: str = "") -> str:
         """Return the part of CREATE INDEX that follows the table."""

@@ -28,7 +28,7 @@ def cautious_cost(plan: Plan, measured_blocks: float, new_indexes: Collection[st
     cost, risky = plan.cost, set()
     for limit in (node for node in plan.nodes() if node["Node Type"] == "Limit"):
         for source in _inputs(limit):
-            scans = list(_filtered_scans(source, is_filtered=False))
+            scans = list(_filtered_scans(plan, source, is_filtered=False))
             new = [scan for scan in scans if new_indexes and Plan(scan).index_names() & set(new_indexes)]
             remainder = max(source["Total Cost"] - limit["Total Cost"], 0) if scans else 0
             cost += remainder if new else min(remainder, measured_blocks * COST_PER_BLOCK)
@@ -45,7 +45,7 @@ def _inputs(node: Node) -> list[Node]:
     return [child for child in node.get("Plans", ()) if child["Parent Relationship"] not in ("InitPlan", "SubPlan")]
 
 
-def _filtered_scans(node: Node, *, is_filtered: bool) -> Iterator[Node]:
+def _filtered_scans(plan: Plan, node: Node, *, is_filtered: bool) -> Iterator[Node]:
     """Yield the scans that a LIMIT above `node` can stop, and some of whose rows are discarded on the way."""
     kind, inputs = node["Node Type"], _inputs(node)
     if kind in ("Sort", "Hash", "Limit") or (kind == "Aggregate" and node["Strategy"] != "Sorted"):
@@ -54,8 +54,11 @@ def _filtered_scans(node: Node, *, is_filtered: bool) -> Iterator[Node]:
     if "Relation Name" in node and kind != "Custom Scan":
         yield from [node] if is_filtered else []
         return
+    if kind == "CTE Scan":  # Only one level is followed, because nested CTEs can share a name.
+        named = (one for one in plan.nodes() if one.get("Subplan Name") == f"CTE {node['CTE Name']}")
+        inputs = [one for one in named if not Plan(one).has("CTE Scan")]
     for child in inputs[:1] if kind == "Nested Loop" else inputs:
-        yield from _filtered_scans(child, is_filtered=is_filtered)
+        yield from _filtered_scans(plan, child, is_filtered=is_filtered)
 
 
 def _discards_rows(join: Node) -> bool:

@@ -11,7 +11,7 @@ from functools import cached_property
 from matriarch.insights.postgresql.advice.candidates import Candidate, candidates, filter_keys, is_btree_condition
 from matriarch.insights.postgresql.advice.late_rows import cautious_cost
 from matriarch.insights.postgresql.catalog import Catalog
-from matriarch.insights.postgresql.conditions import RANGES, comparisons
+from matriarch.insights.postgresql.conditions import RANGES, comparisons, orderings
 from matriarch.insights.postgresql.planner import Distribution, Planner
 from matriarch.insights.postgresql.plans import Plan, Table, unquote
 from matriarch.insights.postgresql.statements import Statement, repair, with_observed_limit, with_values
@@ -19,6 +19,7 @@ from matriarch.insights.postgresql.statements import Statement, repair, with_obs
 MIN_CALLS = 5
 MIN_TOTAL_MS = 1000
 MIN_BLOCKS_PER_CALL = 20
+DOMINANT_SHARE = 0.1
 
 _PARAMETER = re.compile(r"\(*(\$\d+)(?:\)?::[^$()]+)*")
 
@@ -66,6 +67,35 @@ def typical_value(distribution: Distribution, operator: str, scale: float) -> st
         position = round(scale / 3 * (len(distribution.bounds) - 1))  # The generic estimate is a third of the rows.
         return distribution.bounds[position if operator.startswith("<") else -1 - position]
     return None
+
+
+def widest_value(distribution: Distribution, operator: str) -> str | None:
+    """Return a value for which a comparison selects far more rows than a generic plan assumes."""
+    if operator == "=" and not 0 < distribution.distinct <= 10:
+        return next((value for value, share in distribution.frequencies.items() if share >= DOMINANT_SHARE), None)
+    if operator in RANGES and distribution.bounds:
+        return distribution.bounds[-1 if operator.startswith("<") else 0]
+    return None
+
+
+async def widest_probes(planner: Planner, probes: Sequence[Probe]) -> list[Probe]:
+    """Plan each statement that can stop early for its widest ranges and its dominant values.
+
+    A generic plan expects BETWEEN to select 0.5% of the rows, and every customer to be of average size. Walking an
+    index and filtering then looks harmless, although the real parameters can make it visit most of the table.
+    """
+    widest = []
+    for probe in probes:
+        values = {}
+        for one in comparisons(probe.plan) if probe.plan.has("Limit") or any(orderings(probe.plan)) else ():
+            if (parameter := _PARAMETER.fullmatch(one.operand)) and one.kind == "filter" and one.key.is_column:
+                planner.check_time()
+                distribution = await planner.distribution(probe.plan.scans[one.alias], unquote(one.key.expression))
+                if distribution and (value := widest_value(distribution, one.operator)) is not None:
+                    values[parameter[1]] = value
+        if values and (plan := await planner.explain(text := with_values(probe.text, values), probe.plan.search_path)):
+            widest.append(Probe(probe.statement, text, plan))
+    return widest
 
 
 async def prepare_probes(planner: Planner, statements: Sequence[Statement], catalog: Catalog) -> list[Probe]:

@@ -12,7 +12,13 @@ from matriarch.insights.postgresql.advice import unchecked
 from matriarch.insights.postgresql.advice.advisor import MIN_COST_SAVED, Advisor
 from matriarch.insights.postgresql.advice.candidates import Candidate
 from matriarch.insights.postgresql.advice.long_values import ValueWidths, measure_widths
-from matriarch.insights.postgresql.advice.probes import Probe, is_significant, needs_advice, prepare_probes
+from matriarch.insights.postgresql.advice.probes import (
+    Probe,
+    is_significant,
+    needs_advice,
+    prepare_probes,
+    widest_probes,
+)
 from matriarch.insights.postgresql.advice.results import Advice
 from matriarch.insights.postgresql.advice.writes import WriteLoad
 from matriarch.insights.postgresql.catalog import Catalog
@@ -90,6 +96,7 @@ async def _gather(planner: Planner, chosen: list[Statement], planned: list[State
         if one.plan.has("Limit", "Aggregate")
     ]
     bystanders = await prepare_probes(planner, others, catalog)
+    bystanders += await widest_probes(planner, [*probes, *bystanders])
     tables: dict[Table, Scan] = {}
     for scan in (scan for probe in (*probes, *bystanders) for scan in probe.plan.scans.values() if scan.table in names):
         tables.setdefault(scan.table, Scan(scan.table)).relations.update(scan.relations)

@@ -11,11 +11,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from matriarch.insights.postgresql.advice.candidates import Candidate, btree, filter_keys
+from matriarch.insights.postgresql.advice.candidates import FAILING_EXPRESSION, Candidate, btree, filter_keys
 from matriarch.insights.postgresql.advice.probes import MIN_BLOCKS_PER_CALL, Probe
 from matriarch.insights.postgresql.advice.results import Advice, Gain
 from matriarch.insights.postgresql.catalog import Catalog, Index
-from matriarch.insights.postgresql.conditions import CONSTANT, RANGES, Comparison, IndexKey, comparisons, distances
+from matriarch.insights.postgresql.conditions import (
+    CONSTANT,
+    RANGES,
+    Comparison,
+    IndexKey,
+    comparisons,
+    distances,
+    orderings,
+)
 from matriarch.insights.postgresql.plans import Column, Scan, Table
 from matriarch.insights.redact import tokenize
 from matriarch.postgres.sql import literal
@@ -46,6 +54,11 @@ def filter_advice(probe: Probe, catalog: Catalog) -> Iterator[Advice]:
     for alias, scan in probe.plan.scans.items():
         own = [c for c in conditions if c.alias == alias and (c.key.is_column or _is_case_folded(c.key, scan))]
         equal, ranges = filter_keys(own)
+        indexed = [*equal, *ranges[:1]]
+        if any(c.alias != alias or c.key not in indexed for c in conditions):
+            # The index must not supply the order, or the query would walk it and filter the rows.
+            ordered = {keys[0].expression for owner, keys in orderings(probe.plan) if owner == alias}
+            ranges = [key for key in ranges if key.expression not in ordered]
         index = btree(scan.table, [*equal, *ranges[:1]])
         is_selective = sum(node["Plan Rows"] for node in scan.nodes) <= scan.rows * MAX_SELECTIVITY
         is_unindexed = (scan.is_sequential or probe.plan.needs_session) and not index.is_covered(catalog.indexes)
@@ -69,10 +82,11 @@ def search_advice(probe: Probe, catalog: Catalog, columns: Mapping[Table, Mappin
                 "Under row security, PostgreSQL uses no index for this condition, because it is not leakproof. "
                 "Narrow the query by an indexed column."
             )
+        candidate = Candidate(scan.table, (search.key,), search.method)
         yield Advice(
-            Candidate(scan.table, (search.key,), search.method),
+            candidate,
             [Gain(probe.statement, probe.cost)],
-            caveats=(search.caveat,) if search.caveat else (),
+            caveats=tuple(filter(None, (search.caveat, FAILING_EXPRESSION if candidate.can_fail else ""))),
             objection=objection,
             extension="" if search.extension in catalog.extensions else search.extension,
         )
