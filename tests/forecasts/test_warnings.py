@@ -103,6 +103,23 @@ def test_growth_that_has_ended_causes_no_warning_and_no_expansion(name):
     assert [(urgent(report), expansion(report)) for report in reports] == [([], None)] * 5
 
 
+@pytest.mark.parametrize(("hours", "freeing", "check"), [(6, 0.5, 0.5), (20, 3, 2)])
+def test_a_volume_that_shrinks_after_an_import_does_not_grow(hours, freeing, check):
+    (report,) = volume(lambda h: 25 + 50 * ramp(h, -hours, 0) - 4 * ramp(h, 0, freeing), [check])
+    assert (urgent(report), expansion(report)) == ([], None)
+
+
+def test_an_hourly_job_is_reported_only_when_it_stops_freeing_its_space():
+    reports = volume(lambda h: 60 + 5 * (h % 1 if h < 0 else h), [-0.6, -0.1, 1.4], days=1)
+    assert list(map(urgent, reports)) == [[], [], ["critical"]]
+
+
+@pytest.mark.parametrize("pause", [1 / 3, 1])
+def test_growth_in_rare_batches_is_reported_after_the_third(pause):
+    (report,) = volume(lambda h: 50 + 6 * pause * max(h // pause + 1, 0), [2.4 * pause], days=1)
+    assert urgent(report) == ["critical"]
+
+
 def test_an_import_that_fits_does_not_grow_the_volume_while_it_runs():
     assert [expansion(report) for report in volume(ENDED["four hours"], [-3.5, -2, -1, 0])] == [None] * 4
 

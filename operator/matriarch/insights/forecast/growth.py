@@ -15,7 +15,7 @@ from statistics import fmean, median
 from matriarch.common.forecast import Growth
 from matriarch.insights.history import DAY, HOUR
 
-_WINDOWS = (1200, 1800, 5400, 6 * HOUR, DAY)  # seconds; the longer ones find growth that comes in batches
+_WINDOWS = (1200, 1800, HOUR, 5400, 3 * HOUR, 6 * HOUR, DAY)  # seconds; the longer ones find growth in batches
 _PAUSES = (600, 1800, 2 * HOUR, 6 * HOUR)
 _MIN_RISE = 0.001  # of the limit within a window; less is noise
 _REPEATS = 3  # Growth recurs if it has happened this often.
@@ -60,7 +60,7 @@ def justified_daily_growth(samples: Samples, predicted: float) -> float:
         return predicted  # It has come back after quiet days, as a weekly job does.
     usual = min(rises[:_REPEATS], default=0)
     justified = predicted if usual >= predicted / 2 else usual
-    return 0 if _has_ended(samples, justified / DAY, _REPEATS * DAY) else justified
+    return 0 if _has_ended(samples, justified / DAY, _REPEATS * DAY, allow_purges=True) else justified
 
 
 def _growth_within(samples: Samples, window: int, limit: float | None) -> Growth | None:
@@ -70,7 +70,7 @@ def _growth_within(samples: Samples, window: int, limit: float | None) -> Growth
     rates = [samples.rate(part * third, third) for part in range(3)]
     rate = median(rates)
     is_sustained = min(rates) > fmean(rates) / 3 and rate * window > _MIN_RISE * (limit or current)
-    if not is_sustained or _has_ended(samples, rate, window):
+    if not is_sustained or _has_ended(samples, rate, window) or _was_freed_before(samples, window, limit):
         return None
     free = None if limit is None else max(limit - current, 0)
     if _is_routine(samples, window, rate) and (free is None or sum(r >= free for r in _daily_rises(samples)[:7]) < 2):
@@ -92,12 +92,24 @@ def _is_routine(samples: Samples, window: int, rate: float) -> bool:
     return similar_days >= 2
 
 
-def _has_ended(samples: Samples, rate: float, lookback: int) -> bool:
-    """Whether growth at `rate` has now paused for over twice as long as in any pause after which it continued."""
+def _was_freed_before(samples: Samples, window: int, limit: float | None) -> bool:
+    """Whether the same space was taken and freed twice in the last 12 hours, without nearly reaching the limit."""
+    start, current, earlier = samples.at(window), samples.values[0], samples.between(window, 12 * HOUR)
+    low, high = start + (current - start) / 3, current - (current - start) / 3
+    peaks = sum(is_high for is_high, _ in itertools.groupby(v >= high for v in earlier if not low < v < high))
+    return peaks >= 2 and (limit is None or max(earlier) < 0.95 * limit)
+
+
+def _has_ended(samples: Samples, rate: float, lookback: int, *, allow_purges: bool = False) -> bool:
+    """Whether growth at `rate` has now paused for over twice as long as in any pause after which it continued.
+
+    A decline is a pause too, unless `allow_purges` makes it part of a longer trend.
+    """
     for span in _PAUSES:
         if 2 * span > lookback or len(samples.between(0, span)) < 2:
             continue
-        paused = [abs(samples.rate(age, span)) < rate / 3 for age in range(0, lookback, span // 2)]
+        rates = (samples.rate(age, span) for age in range(0, lookback, span // 2))
+        paused = [(abs(each) if allow_purges else each) < rate / 3 for each in rates]
         runs = [len(list(run)) for _, run in itertools.groupby(paused)]
         if paused[0] and runs[0] > 2 * max(runs[2:-1:2], default=0):
             return True
