@@ -81,7 +81,7 @@ def is_query(sql: str) -> bool:
 
 def redact(sql: str) -> str:
     """Return the statement on one line, without comments, and with a parameter in place of each literal."""
-    return _redact(sql, keep_syntax=is_query(sql))
+    return _redact(sql, keep_syntax=True) if is_query(sql) else redact_running(sql)
 
 
 def redact_running(sql: str) -> str:
@@ -90,7 +90,7 @@ def redact_running(sql: str) -> str:
     Booleans and the unquoted values of settings are values too.
     """
     if not re.search("true|false|set(?<!offset)|password", sql.lower()):
-        return redact(sql)
+        return _redact(sql, keep_syntax=is_query(sql))
     parts: list[str] = []
     words: list[str] = []  # of the current statement
     in_setting = False
@@ -106,9 +106,11 @@ def redact_running(sql: str) -> str:
                 or (is_utility and kind == "name" and words[-1] == "password")
             )
             in_setting |= is_utility and word in ("=", "to") and "set" in words[-6:]
+            if words[-1:] == ["."]:  # A name with any number of dots counts as one word.
+                del words[-2:]
             words.append(word)
         parts.append(" $$$$" if is_value else text)
-    return redact("".join(parts))
+    return _redact("".join(parts), keep_syntax=is_query(sql))
 
 
 def redact_expression(expression: str) -> str:

@@ -143,3 +143,12 @@ async def test_a_check_that_cannot_run_takes_no_other_with_it(database):
         ("indexes", database.name),
         ("resources", database.name),
     ]
+
+
+async def test_a_failed_statement_has_no_text(database):
+    async with running(database.url, "BEGIN") as (connection, begin):
+        await begin
+        with pytest.raises(asyncpg.PostgresSyntaxError):
+            await connection.execute(f"SELECT 'O'Brien', '{SECRET}'")
+        shown = await listed(database, connection.get_server_pid(), "Client:ClientRead")
+    assert (shown.query, shown.summary) == (None, None)

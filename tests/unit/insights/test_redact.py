@@ -73,3 +73,9 @@ def test_a_running_statement_shows_no_value_wherever_it_is_cut_off(sql):
 def test_a_running_statement_keeps_its_structure():
     sql = "UPDATE t SET a = b, c = true WHERE d IS NOT TRUE"
     assert redact_running(sql) == "UPDATE t SET a = b, c = $1 WHERE d IS NOT TRUE"
+
+
+@pytest.mark.parametrize("function", [redact, redact_running])
+@pytest.mark.parametrize("sql", ['SET LOCAL request.jwt.claim.sub TO "zz"', "ALTER DATABASE a SET app.jwt_secret = zz"])
+def test_the_unquoted_value_of_a_setting_is_removed(function, sql):
+    assert function(sql) == f"{sql.rpartition(' ')[0]} $1"

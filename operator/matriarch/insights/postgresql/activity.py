@@ -21,6 +21,7 @@ _SYSTEM = f"(NOT {CLIENT_SESSION} OR {OWN_SESSION})"
 
 # pg_locks shows the waits of all roles, while pg_stat_activity hides those of other roles. A parallel worker's wait
 # counts as its leader's. The text is read as bytes, because it has the encoding of the session's own database.
+# A statement that may have failed gets no text: after a misplaced quote, as in 'O'Brien', values look like names.
 _SESSIONS = rf"""
     WITH waiting AS MATERIALIZED (
         SELECT pid, pg_blocking_pids(pid) AS blocked_by, extract(epoch FROM clock_timestamp() - since) AS seconds
@@ -33,7 +34,7 @@ _SESSIONS = rf"""
            wait_event_type || ':' || wait_event AS wait_event,
            round(coalesce(w.seconds, 0)::numeric, 3)::float8 AS waiting_seconds,
            coalesce(w.blocked_by, '{{}}') AS blocked_by, {_SYSTEM} AS system, {OBSTACLE} AS cancel_obstacle,
-           CASE WHEN state IS NOT NULL
+           CASE WHEN state IN ('active', 'idle in transaction')
                 THEN substr(replace(query, E'\\', E'\\\\')::bytea, 1, {MAX_TEXT_BYTES}) END AS query,
            octet_length(query) + 4 >= least({MAX_TEXT_BYTES},
                pg_size_bytes(current_setting('track_activity_query_size'))) AS truncated,
