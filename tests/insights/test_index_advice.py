@@ -287,6 +287,7 @@ WIDE_RANGE = f"SELECT * FROM jobs WHERE at BETWEEN '2019-01-01' AND '2030-01-01'
     ("change", "query"),
     [
         pytest.param("", WIDE_RANGE, id="wide range"),
+        pytest.param("", WIDE_RANGE.replace(NO_MATCH, "state NOT IN ('done', 'failed', 'lost')"), id="exclusion"),
         pytest.param(
             """ALTER TABLE jobs ADD tenant int DEFAULT 7, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
             CREATE POLICY own ON jobs USING (tenant = current_setting('app.tenant')::int)""",

@@ -21,6 +21,7 @@ MIN_TOTAL_MS = 1000
 MIN_BLOCKS_PER_CALL = 20
 DOMINANT_SHARE = 0.1
 
+_EXCLUDED_LIST = re.compile(r"ALL \(+ARRAY\[")
 _PARAMETER = re.compile(r"\(*(\$\d+)(?:\)?::[^$()]+)*")
 
 
@@ -71,6 +72,8 @@ def typical_value(distribution: Distribution, operator: str, scale: float) -> st
 
 def widest_value(distribution: Distribution, operator: str) -> str | None:
     """Return a value for which a comparison selects far more rows than a generic plan assumes."""
+    if operator == "<>":
+        return next(reversed(distribution.frequencies), None)  # the rarest
     if operator == "=" and not 0 < distribution.distinct <= 10:
         return next((value for value, share in distribution.frequencies.items() if share >= DOMINANT_SHARE), None)
     if operator in RANGES and distribution.bounds:
@@ -86,13 +89,14 @@ async def widest_probes(planner: Planner, probes: Sequence[Probe]) -> list[Probe
     """
     widest = []
     for probe in probes:
-        values = {}
+        values: dict[str, str] = {}
         for one in comparisons(probe.plan) if probe.plan.has("Limit") or any(orderings(probe.plan)) else ():
-            if (parameter := _PARAMETER.fullmatch(one.operand)) and one.kind == "filter" and one.key.is_column:
+            is_replaceable = _PARAMETER.fullmatch(one.operand) or _EXCLUDED_LIST.match(one.operand)
+            if is_replaceable and one.kind == "filter" and one.key.is_column:
                 planner.check_time()
                 distribution = await planner.distribution(probe.plan.scans[one.alias], unquote(one.key.expression))
                 if distribution and (value := widest_value(distribution, one.operator)) is not None:
-                    values[parameter[1]] = value
+                    values |= dict.fromkeys(re.findall(r"\$\d+", one.operand), value)
         if values and (plan := await planner.explain(text := with_values(probe.text, values), probe.plan.search_path)):
             widest.append(Probe(probe.statement, text, plan))
     return widest
