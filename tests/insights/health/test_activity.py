@@ -53,7 +53,7 @@ async def refusal(database, statement_id):
 
 async def test_the_command_lists_a_blocking_chain_without_values(database):
     async with database.blocking_chain() as (idle, migration, query):
-        listed = json.loads(matriarch("activity", "--url", database.url, "--output", "json"))
+        listed = json.loads(matriarch("activity", "--url", database.url, "-o", "json"))
         found = {each["pid"]: each for each in listed["statements"]}
         text = matriarch("activity", "--url", database.url)
         assert await refusal(database, found[idle]["id"]) == "NotCancellable"
