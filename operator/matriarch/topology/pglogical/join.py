@@ -31,6 +31,19 @@ _RETRY = 15.0  # seconds between the starts of two copies
 _MOST_COPIES = 3
 _LONG_QUERIES = 10.0  # seconds in one step for queries that read whole tables
 _PHASES = {"s": "the schema", "d": "the rows", "c": "the indexes and constraints"}  # by pglogical's sync status
+_LONGEST_IDLE = 300.0  # seconds in which a running copy must make progress
+
+_COPY_SESSIONS = """
+  FROM pg_stat_activity LEFT JOIN pg_stat_progress_copy USING (pid)
+ WHERE usename = 'postgres' AND application_name ~ $1
+"""
+# Some work, such as checking a foreign key, has no counter. So a session that is not waiting counts as progress.
+_COPY_ACTIVITY = f"""
+SELECT concat(max(query_start), '/', sum(bytes_processed)) AS position,
+       bool_or(state = 'active' AND coalesce(wait_event_type, 'IO') IN ('IO', 'LWLock')) AS is_working,
+       max((pg_blocking_pids(pid))[1]) AS blocker, max(wait_event) FILTER (WHERE state = 'active') AS wait_event
+{_COPY_SESSIONS}
+"""
 
 
 async def check_joiner(context: Context, name: str) -> None:
@@ -68,10 +81,12 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
     source, session = state["source"], context.sessions[name]
     link = links.copy_name(source, name)
     dsn = links.conninfo(context.topology, context.topology.member(source), for_copy=True)
+    dsn += f" application_name={link}"  # for pg_dump; pglogical names its own sessions after the link
     subscription = context.writers[name].subscriptions.get(link) if "started" in state else None
     context.progress = f"Writer {name} is copying the data of {source}."
     await links.ensure_password(session, context.members)
     if subscription and subscription.sync_status != "r" and subscription.worker_age is not None:
+        await _watch_copy(context, name, state)
         return
     if subscription and subscription.sync_status == "r" and context.writers[source].has_slot(link):
         context.progress = f"Writer {name} is catching up with {source}."
@@ -100,6 +115,35 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
     await links.start_copy(session, link, dsn)
     state.update(started=time.time(), copies=state.get("copies", 0) + 1)
     await context.journal.save()
+
+
+async def _watch_copy(context: Context, name: str, state: dict[str, Any]) -> None:
+    """Record the progress of a running copy. If it hangs, stop it and raise Refused."""
+    idle = time.time() - max(state["started"], state.get("progressAt", 0))
+    if idle < _LONGEST_IDLE / 10:  # This limits the writes to the journal.
+        return
+    link = links.copy_name(state["source"], name)
+    patterns = {state["source"]: f"^{link}(_|$)", name: f"^({link}|pg_restore)(_|$)"}
+    activity = {each: (await context.sessions[each].fetch(_COPY_ACTIVITY, patterns[each]))[0] for each in patterns}
+    progress = [row["position"] for row in activity.values()]
+    if progress != state.get("progress") or any(row["is_working"] for row in activity.values()):
+        state.update(progress=progress, progressAt=time.time())
+        await context.journal.save()
+    elif idle > _LONGEST_IDLE:
+        # Left alone, the copy would keep its locks and its snapshot, and create its slot again.
+        await context.sessions[name].execute("SELECT pglogical.alter_subscription_disable($1, true)", link)
+        for each, pattern in patterns.items():
+            await context.sessions[each].execute(f"SELECT pg_terminate_backend(pid) {_COPY_SESSIONS}", pattern)
+        raise Refused(f"The copy made no progress for {idle:.0f} s. {_describe_wait(activity)}", reason="CopyFailed")
+
+
+def _describe_wait(activity: dict[str, asyncpg.Record]) -> str:
+    for name, row in activity.items():
+        if row["blocker"] is not None:
+            blocker = f"the transaction of process {row['blocker']}" if row["blocker"] else "a prepared transaction"
+            return f"It waited for {blocker} on {name}. End that transaction."
+    events = ", ".join(f"{row['wait_event'] or 'none'} on {name}" for name, row in activity.items())
+    return f"Its wait events were {events}. Check the network, the standbys and the PostgreSQL logs of both writers."
 
 
 async def _find_orphans(source: Connection) -> str | None:
