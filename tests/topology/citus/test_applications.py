@@ -103,8 +103,6 @@ async def test_defaults_leave_the_copies_of_reference_tables_equal(empty: CitusS
     assert await empty.value("co", 'SELECT count(DISTINCT token) FROM "Us er"') == 5
     assert await empty.value("co", "SELECT count(*) FROM keyless") == 7
     assert [await empty.value("co", "SELECT count(a) FROM child", as_owner=owner) for owner in (False, True)] == [1, 0]
-    await empty.run("ALTER TABLE keyless ADD r float8 DEFAULT random()")  # Citus alone does not keep them equal.
-    assert await empty.unequal_copies() == ["keyless"]
 
 
 async def test_a_backfill_can_call_any_function(empty: CitusServers, tmp_path: Path) -> None:

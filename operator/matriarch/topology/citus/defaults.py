@@ -18,6 +18,7 @@ from matriarch.engines.postgresql.row_security import all_rows_visible
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import quote
 from matriarch.topology.citus.catalog import read_row_key
+from matriarch.topology.citus.ddl_guard import EXEMPT_SESSION
 
 _RUNS_CODE = r"(DO|CALL|SELECT)\b"
 _CLOCK = r"(?i)\b(now|today|(statement|transaction)_timestamp|current_(time|date)|localtime)(stamp)?\b"
@@ -41,6 +42,7 @@ _COPY = "pg_temp.matriarch_copy"
 @contextlib.asynccontextmanager
 async def equal_copies(session: Connection, statement: Statement) -> AsyncIterator[None]:
     """Run the statement inside this block. Raises Refused if the copies cannot be made equal."""
+    await session.execute(EXEMPT_SESSION)  # Each time, because a migration can reset its settings.
     runs_code = bool(statement.match(_RUNS_CODE))
     before = await _read_columns(session) if runs_code or statement.match(r"ALTER TABLE\b") else {}
     yield

@@ -13,7 +13,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.topology import stalls
-from matriarch.topology.citus import rebalance, roles
+from matriarch.topology.citus import ddl_guard, rebalance, roles
 from matriarch.topology.citus.nodes import (
     Node,
     ShardFacts,
@@ -88,6 +88,8 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
 async def _reconcile(coordinator: Connection, members: Members, journal: Journal) -> Outcome:
     topology, shards = members.topology, shards_of(members.topology)
     await _install(coordinator, topology.members[0])
+    if not topology.converting:
+        await ddl_guard.install(coordinator, topology)
     for (function,) in await coordinator.fetch(_ENUM_CASTS):
         await coordinator.execute("UPDATE pg_proc SET provolatile = 'i' WHERE oid = $1", function)
     facts, problems = await _visit_shards(coordinator, members)
@@ -100,11 +102,12 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     if nodes and was_idle and journal.operation is None and not problems and not topology.converting:
         problems += filter(None, [await distribute_new_tables(coordinator, members, journal)])
     problems += stalls.problems(journal)
+    missing = () if topology.converting else await read_missing_tables(coordinator, topology.tables)
     return Outcome(
         members=member_states(topology, nodes, rebalancing=journal.operation == REBALANCE),
         progress=step.progress,
         problems=tuple(sorted(problems, key=lambda problem: not problem.needs_user)),
-        warnings=() if topology.converting else await read_missing_tables(coordinator, topology.tables),
+        warnings=(*await ddl_guard.read_unenforced_keys(coordinator), *missing),
         requeue=1.0
         if journal.operation == REBALANCE or step.progress or any(not p.needs_user for p in problems)
         else 5.0,

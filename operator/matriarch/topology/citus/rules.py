@@ -27,6 +27,17 @@ def find_obstacles(
     return found
 
 
+def coordinator_key_obstacles(
+    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], pending: Collection[Name]
+) -> Iterator[Obstacle]:
+    """Judge the foreign keys from tables that stay on the coordinator to those that are distributed already."""
+    sharded, settled = sharded_tables(topology, relations), {r.name: r for r in relations if r.name not in pending}
+    for key in foreign_keys:
+        source, target = settled.get(key.table), settled.get(key.target)
+        if source and target and source.kind == "local" and target.kind != "local":
+            yield from foreign_key_obstacles(key, sharded, settled)
+
+
 def _table_obstacles(relation: Relation, table: Table | None) -> Iterator[Obstacle]:
     shown = label(relation.name)
     if relation.kind == "sharded":

@@ -17,7 +17,7 @@ from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
 from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
-from matriarch.topology.citus.rules import NOT_SHARDABLE, find_obstacles, refusal
+from matriarch.topology.citus.rules import NOT_SHARDABLE, coordinator_key_obstacles, find_obstacles, refusal
 from matriarch.topology.citus.schema import Name, label, linked_tables, pending_tables, plan_statements
 from matriarch.topology.engine import Journal, Members, Obstacle, Problem
 
@@ -71,12 +71,14 @@ async def read_distribution(
     `only_linked` limits it to tables that are connected with distributed ones, by existing foreign keys or by these.
     """
     relations = await read_relations(session, topology, has_citus=has_citus)
-    if not (tables := pending_tables(topology, relations)):
-        return Distribution()
-    keys = await read_foreign_keys(session)
+    tables, keys = pending_tables(topology, relations), await read_foreign_keys(session)
     if only_linked is not None:
         tables = linked_tables(tables, relations, [*only_linked, *((key.table, key.target) for key in keys)])
     obstacles = find_obstacles(topology, relations, keys, tables)
+    if only_linked is None:
+        obstacles += coordinator_key_obstacles(topology, relations, keys, tables)
+    if not tables:
+        return Distribution(obstacles=obstacles)
     for table in topology.tables if scan else ():
         name, key = (table.schema, table.name), table.key or ""
         query = f"SELECT 1 FROM {quote(*name)} WHERE {quote(key)} IS NULL LIMIT 1"  # noqa: S608
