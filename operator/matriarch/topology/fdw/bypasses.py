@@ -26,7 +26,7 @@ _SKIPPED_TRIGGERS = """
 SELECT child.schema, child.name, label, conname FROM pg_constraint
 JOIN sharded child ON child.id = conrelid JOIN sharded parent ON parent.id = confrelid
 JOIN (SELECT tgrelid, 'trigger ' || tgname, tgtype FROM pg_trigger
-      WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND tgname !~ '^matriarch_guard'
+      WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND tgname !~ '^~?matriarch_'
       UNION ALL SELECT ev_class, 'rule ' || rulename, CASE ev_type WHEN '4' THEN 8 WHEN '2' THEN 16 END FROM pg_rewrite
       WHERE ev_enabled IN ('O', 'A')) hooks(router, label, events) ON hooks.router = child.router
 WHERE confkey[array_position(conkey, child.key_number)] = parent.key_number

@@ -25,6 +25,7 @@ from matriarch.topology.fdw.coordinator import (
     try_step_lock,
 )
 from matriarch.topology.fdw.installation import coordinator_script, upgrade_script
+from matriarch.topology.fdw.policies import enforce_policies
 from matriarch.topology.fdw.rebalance import REBALANCE
 from matriarch.topology.fdw.restore_point import create_restore_point
 from matriarch.topology.fdw.templates import read_unsharded
@@ -84,6 +85,7 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
     outcome = Outcome(members={})
     if may_change:
         try:
+            await enforce_policies(coordinator)
             if with_copies and not problems and "move" not in journal.data:  # restored from the middle of a move
                 await moves.drop_copies(members, coordinator, catalog, with_copies, list(catalog.placement))
             outcome = await rebalance.advance(members, journal, coordinator, catalog, is_healthy=not problems)

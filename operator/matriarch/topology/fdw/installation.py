@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from matriarch.postgres.member_passwords import FDW_LOGIN
 from matriarch.postgres.sql import literal, quote
+from matriarch.topology.fdw.policies import CHECK_FUNCTION
 
 TEMPLATES = "matriarch_templates"
 SCRATCH = "matriarch_scratch"  # empty outside a migration's transaction
@@ -162,11 +163,12 @@ def bucket_schema(bucket: int) -> str:
 
 def coordinator_script(owner: str, buckets: int) -> str:
     schemas = (f"CREATE SCHEMA {bucket_schema(bucket)} AUTHORIZATION {quote(owner)};" for bucket in range(buckets))
-    return (_COMMON + _COORDINATOR + _COORDINATOR_UPGRADE).format(owner=quote(owner), is_new=True) + "".join(schemas)
+    script = (_COMMON + _COORDINATOR + _COORDINATOR_UPGRADE).format(owner=quote(owner), is_new=True)
+    return script + CHECK_FUNCTION + "".join(schemas)
 
 
 def upgrade_script(owner: str) -> str:
-    return _COORDINATOR_UPGRADE.format(owner=quote(owner), is_new=False)
+    return _COORDINATOR_UPGRADE.format(owner=quote(owner), is_new=False) + CHECK_FUNCTION
 
 
 def shard_script(owner: str) -> str:

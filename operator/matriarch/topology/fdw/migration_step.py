@@ -26,6 +26,7 @@ from matriarch.topology.fdw.coordinator import Catalog
 from matriarch.topology.fdw.dependencies import ObjectId
 from matriarch.topology.fdw.installation import SCRATCH, TEMPLATES, bucket_schema
 from matriarch.topology.fdw.migration_rules import UnsupportedError
+from matriarch.topology.fdw.policies import enforce_policies
 from matriarch.topology.fdw.shards import read_shard
 from matriarch.topology.fdw.shared_objects import changes, read_shared_objects
 from matriarch.topology.fdw.templates import Template, read_sharded, read_templates, read_unsharded
@@ -225,6 +226,7 @@ class StepTransaction:
         if skipped := [each.message for each in await self._skipped_triggers() if each not in self._skipped_before]:
             raise rules.SpecChangeNeededError(". ".join(skipped))
         await guard_reference_tables(session)
+        await enforce_policies(session)
         shared = await session.fetchval("SELECT count(*) FROM matriarch_fdw.shared")
         values = f"({self.catalog.version + 1}, {literal(digest)}, {shared})"
         record = f"UPDATE matriarch_fdw.state SET (version, digest, shared) = {values}"  # noqa: S608
