@@ -51,3 +51,5 @@ async def test_a_trigger_that_fires_for_incoming_changes_is_reported(servers: Se
         assert [each.reason for each in await read_warnings([session], topology)] == ["ReplicaTriggers"]
         await session.execute("ALTER TABLE public.item ENABLE TRIGGER stamp")
         assert not await read_warnings([session], topology)
+        await session.execute("SELECT lo_create(0); CREATE SEQUENCE public.blocks INCREMENT 50")
+        assert [each.reason for each in await read_warnings([session], topology)] == ["LargeObjects", "SequenceBlocks"]

@@ -25,7 +25,10 @@ SELECT format('%I on %s', tgname, tgrelid::regclass) FROM pg_trigger JOIN pg_pro
    AND pronamespace::regnamespace::text NOT IN ('matriarch', 'pglogical')
 """
 _EMPTY_VIEWS = "SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND NOT relispopulated"
+_LARGE_OBJECTS = "SELECT name FROM matriarch.writer WHERE EXISTS (SELECT FROM pg_largeobject_metadata)"
 _MESSAGES = {
+    "LargeObjects": "Large objects on {} are not replicated, and are lost when their writer leaves or joins again. "
+    "Store them in a bytea column.",
     "HomesDiffer": "Deletes cannot cascade over the foreign keys from {}. Give both tables the same home writer.",
     "SequenceBlocks": "These sequences skip values: {}. If clients hand out the skipped values, as Hibernate's "
     "allocationSize does, writers choose the same IDs. Use INCREMENT 1, or write through one writer.",
@@ -38,6 +41,7 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
         return ()
     empty = [await _names(session, _EMPTY_VIEWS) for session in sessions]
     found = {
+        "LargeObjects": {name for session in sessions for name in await _names(session, _LARGE_OBJECTS)},
         "HomesDiffer": await _names(sessions[0], _CASCADES),
         "SequenceBlocks": await _names(sessions[0], _BLOCKS),
         "ViewNotPopulated": empty[0].union(*empty) - empty[0].intersection(*empty),
