@@ -34,9 +34,10 @@ rules:
     resources: [backupschedules]
     verbs: [patch]
   # The operator marks a Restore when it starts, so that a copy without its status does not run again.
+  # A failed conversion deletes the unfinished Restore of its first member.
   - apiGroups: [matriarch.dev]
     resources: [restores]
-    verbs: [patch]
+    verbs: [patch, delete]
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status, databases/status, databaseroles/status, maintenanceschedules/status, searchindexes/status]
     verbs: [get, patch]
