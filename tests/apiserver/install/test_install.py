@@ -374,6 +374,7 @@ def test_no_right_is_more_than_is_needed(rights: set[tuple[str, str, str]]) -> N
     needed |= {_right(kind, verb) for kind in roots for verb in ("get", "list", "watch")}
     needed |= {_right(kind, "update", "/finalizers") for kind in roots}  # owner references that block deletion
     needed |= {_right(kind, "get", "/status") for kind in roots}
+    needed |= {_right("Pod", "get", "/log")}  # the log reviews
     for method, kind in _calls() | BUILT:
         needed |= {_right(kind, verb, "/status" if method == "apply_status" else "") for verb in VERBS[method]}
     for rules in _grants():

@@ -46,7 +46,7 @@ def _missing_index(advice: Advice) -> Finding:
         "costBefore": round(main.cost_before, 2),
         "indexWrites": advice.index_writes,
     }
-    index, kind, caveats = advice.index, "missing-index", list(advice.caveats)
+    index, caveats = advice.index, list(advice.caveats)
     severity: Severity = "info"
     if main.cost_after is None:
         title = f"An index on {index} may avoid a scan of the table (unchecked)"
@@ -61,25 +61,22 @@ def _missing_index(advice: Advice) -> Finding:
         evidence["requires"] = "; ".join(map(str, advice.requires))
         caveats.insert(0, f"First index {evidence['requires']}: alone, this index can slow another query down.")
 
-    sql = None
-    if advice.objection:
-        kind, title, fix = (
-            "index-not-advised",
-            f"An index on {index} fits a query, but is not advised",
-            advice.objection,
-        )
-    elif not all(key.is_complete for key in index.keys):
-        kind = "unindexed-expression"
-        template = " ".join(_create_statements(advice))
-        fix = " ".join([f"Replace each {CONSTANT} with the query's own, which is not recorded: {template}", *caveats])
-    else:
-        caveats += ["Run the statements one at a time."] if advice.extension else []
-        sql, fix = " ".join(_create_statements(advice)), " ".join([_HOW_TO_CREATE[advice.table_kind], *caveats])
-        halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
-        severity = "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info"
     evidence["queryIds"] = ", ".join(gain.statement.id for gain in gains)
     basis: Basis = "unchecked" if main.cost_after is None else "estimated"
-    return Finding(kind, severity, str(index), title, fix, evidence, sql, **main.statement.reference(), basis=basis)
+    query, sql = main.statement.reference(), " ".join(_create_statements(advice))
+    if advice.objection:
+        title = f"An index on {index} fits a query, but is not advised"
+        return Finding(
+            "index-not-advised", severity, str(index), title, advice.objection, evidence, **query, basis=basis
+        )
+    if not all(key.is_complete for key in index.keys):
+        fix = " ".join([f"Replace each {CONSTANT} with the query's own, which is not recorded: {sql}", *caveats])
+        return Finding("unindexed-expression", severity, str(index), title, fix, evidence, **query, basis=basis)
+    caveats += ["Run the statements one at a time."] if advice.extension else []
+    fix = " ".join([_HOW_TO_CREATE[advice.table_kind], *caveats])
+    halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
+    severity = "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info"
+    return Finding("missing-index", severity, str(index), title, fix, evidence, sql, **query, basis=basis)
 
 
 def _create_statements(advice: Advice) -> list[str]:
