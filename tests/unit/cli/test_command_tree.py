@@ -70,6 +70,7 @@ KUBERNETES = WAITING | NOT_WAITING
 
 # The Kubernetes commands that also work on a URL, with the arguments for that.
 STANDALONE = {
+    "activity": "--url postgresql://app@127.0.0.1:1/app",
     "audit": "--url file:dev.db",
     "backup": "--url file:dev.db --store backups --unencrypted",
     "backups": "--store backups",
@@ -80,6 +81,7 @@ STANDALONE = {
     "inspect": "size --url file:dev.db",
     "maintain": "--url file:dev.db",
     "restore": "--store backups --to file:dev.db",
+    "topology plan": "--url postgresql://app@127.0.0.1:1/app --mode sharded",
 }
 
 
