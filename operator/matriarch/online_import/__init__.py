@@ -1,0 +1,1 @@
+"""Import a live PostgreSQL database by logical replication. `engine.py` has the operations."""

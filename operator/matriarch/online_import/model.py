@@ -1,0 +1,117 @@
+"""The options and results of an import, and the hook that redirects clients. None of the results holds a password."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Literal, Protocol
+
+SideName = Literal["source", "target"]
+
+OBSTACLES = "ImportObstacles"
+CONSENT_REQUIRED = "ConsentRequired"
+WRONG_PHASE = "WrongImportPhase"
+BUSY = "ImportBusy"
+DIFFERS = "ImportDiffers"
+SLOT_LOST = "ImportSlotLost"
+STALLED = "ImportStalled"
+OPEN_TRANSACTIONS = "OpenTransactions"
+NO_ROLLBACK = "RollbackUnavailable"
+FAILED = "ImportFailed"
+
+
+class Phase(StrEnum):
+    NOT_STARTED = "NotStarted"
+    COPYING = "Copying"
+    FOLLOWING = "Following"
+    COPIED = "Copied"  # takes the place of Following in an offline import
+    CUTTING_OVER = "CuttingOver"
+    CUT_OVER = "CutOver"
+    ROLLING_BACK = "RollingBack"
+    ROLLED_BACK = "RolledBack"
+    FINISHED = "Finished"
+    CANCELLED = "Cancelled"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    offline: bool = False  # Use no replication. The cut-over closes the source for as long as a copy takes.
+    rollback: bool = True  # Replicate back after the cut-over, if the source can subscribe.
+    # The libpq connection strings with which each server reaches the other. They default to this process's own.
+    source_conninfo: str | None = field(default=None, repr=False)
+    target_conninfo: str | None = field(default=None, repr=False)
+    max_retained_bytes: int | None = None  # A slot that retains more WAL is dropped.
+    target_free_bytes: int | None = None  # SQL cannot report this.
+    timeout: float = 60.0  # Seconds to wait for a lock, an open transaction, or replication that makes no progress.
+
+
+class Router(Protocol):
+    """Redirects the application's connections. Every method must be idempotent and have its own timeout."""
+
+    async def pause(self) -> None:
+        """Hold new transactions, and return when the running ones have ended."""
+
+    async def switch(self, side: SideName) -> None:
+        """Send all later transactions to `side`. After an interruption, this is called without a pause."""
+
+    async def resume(self) -> None:
+        """Release the held transactions."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    severity: Literal["obstacle", "consent", "warning"]
+    reason: str
+    message: str
+    fix: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.message} {self.fix}".strip()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckReport:
+    source_version: int
+    target_version: int
+    tables: int
+    size_bytes: int
+    findings: tuple[Finding, ...]
+    rollback_available: bool
+    closing: str  # how the cut-over will close the source
+
+    @property
+    def obstacles(self) -> list[Finding]:
+        return [finding for finding in self.findings if finding.severity == "obstacle"]
+
+
+@dataclass(frozen=True, slots=True)
+class TableProgress:
+    name: str
+    state: Literal["Waiting", "Copying", "Copied"]
+    size_bytes: int  # on the source's disk, without indexes
+    percent: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportStatus:
+    phase: Phase
+    writable: SideName | None = "source"  # as observed; None while both sides are closed
+    tables: tuple[TableProgress, ...] = ()
+    seconds_left: int | None = None  # of the copy of the rows
+    replicating: bool = False
+    lag_bytes: int | None = None
+    retained_bytes: int | None = None
+    rollback_available: bool = False
+    verified_at: str | None = None
+    pause_seconds: float | None = None  # of the last cut-over or rollback
+    roles_without_password: tuple[str, ...] = ()
+    problems: tuple[Finding, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verification:
+    tables: int = 0
+    rows: int = 0
+    schema_objects: int = 0
+    differences: tuple[str, ...] = ()
