@@ -83,3 +83,23 @@ class RowSample:
     now: dict[str, str | None] | None
     conflict: str = ""
     subject: str = ""
+
+
+def summarize(result: UndoResult) -> str:
+    """Describe the outcome in one line, without row values."""
+    xid, rows, conflicts = result.transaction, _rows(result.reverted), _rows(result.conflicting_rows)
+    match result.outcome:
+        case "AlreadyUndone":
+            return f"Transaction {xid} has already been undone. Nothing was changed."
+        case "Conflicts":
+            return f"Conflicts in {conflicts} stopped the undo of transaction {xid}. Nothing was changed."
+        case "Previewed":
+            found = f"conflicts in {conflicts}" if result.conflicts else "no conflicts"
+            return f"Undoing transaction {xid} would revert {rows}, with {found}. Nothing was changed."
+        case "Applied":
+            skipped = f" and skipped the conflicts in {conflicts}" if result.conflicts else ""
+            return f"Reverted {rows} of transaction {xid}{skipped}. Restore point: {result.restore_point}."
+
+
+def _rows(count: int) -> str:
+    return "1 row" if count == 1 else f"{count} rows"

@@ -146,6 +146,6 @@ async def test_a_store_that_was_away_while_wal_was_replayed_is_no_damage(reason:
         raise Corrupt("PostgreSQL did not start")
 
     with pytest.raises(kind, match="no answer") as raised:
-        await physical._started(start, [FetchResult("no", "00000001: no answer", reason)])
+        await physical.explaining_wal_failures(start, [FetchResult("no", "00000001: no answer", reason)])
     failed = last(str(raised.value.reason))
     assert (blocking_drill([failed]) is None) is (kind is Unavailable)

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
+from typing import TypeVar
 
 import asyncpg
 
@@ -37,6 +38,8 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
+
+T = TypeVar("T")
 
 CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
 _GAP_EVERY = 5.0  # Seconds between checks of a gap.
@@ -115,15 +118,19 @@ async def restore_files(
         stop=stop,
     )
     await in_thread(lambda: restore.restore(request))
-    client = shutil.which(Path(CLIENT).name) or CLIENT
-    command = f"{client} --socket {_socket(place)} --timeout {_FETCH_WITHIN} fetch %f %p" if way is not None else None
+    command = restore_command(place) if way is not None else None
     # Replace the source's file, so that none of its ALTER SYSTEM settings apply.
     text = settings.settings(LATEST, command, way.timeline if way is not None else None)
     await asyncio.to_thread((place.data / "postgresql.auto.conf").write_text, text)
     return way
 
 
-def _socket(place: TemporaryServer) -> Path:
+def restore_command(place: TemporaryServer) -> str:
+    client = shutil.which(Path(CLIENT).name) or CLIENT
+    return f"{client} --socket {wal_socket(place)} --timeout {_FETCH_WITHIN} fetch %f %p"
+
+
+def wal_socket(place: TemporaryServer) -> Path:
     return place.sockets / "wal"
 
 
@@ -138,25 +145,29 @@ async def replay(
     server: asyncio.Server | None = None
     if way is not None:
         place.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
-        server = await serve(_socket(place), None, _fetcher(place, spec, keys, stop, failures))
+        server = await serve(wal_socket(place), None, _fetcher(place, spec, keys, stop, failures))
     try:
-        await _started(place.start, failures)
+        await explaining_wal_failures(place.start, failures)
     finally:
         if server is not None:
             server.close()
-    found = await _read_recovery_end(place)
+    found = await read_recovery_end(place)
+    require_whole_route(place, way, found)
+    return found
+
+
+def require_whole_route(place: TemporaryServer, way: Route | None, found: Replayed) -> None:
     if way is not None and way.goes_on_after(found.end):
         raise Corrupt(
             f"Replay ended at {format_lsn(found.end)} although the archive reaches {format_lsn(way.end)} on "
             f"timeline {way.timeline}: the WAL in between is damaged. PostgreSQL log: {place.complaint()}",
             reason=Reason.OBJECT_CORRUPT,
         )
-    return found
 
 
-async def _started(start: Callable[[], Awaitable[None]], failures: list[FetchResult]) -> None:
+async def explaining_wal_failures(start: Callable[[], Awaitable[T]], failures: list[FetchResult]) -> T:
     try:
-        await start()
+        return await start()
     except Corrupt as error:
         if not failures:
             raise
@@ -174,14 +185,14 @@ def _fetcher(
         cluster=spec.cluster,  # Unused, because nothing is archived.
         store=spec.required_store,
         pgdata=str(place.data),
-        socket=str(_socket(place)),
+        socket=str(wal_socket(place)),
         spool=str(place.folder / "wal-ahead"),
         prefetch=_PREFETCH,
         mode="fetch",
         max_rate=spec.max_rate,
     )
     folder = WalDirectory(place.data)
-    listening = _RecordingFetcher(
+    listening = RecordingFetcher(
         lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),
@@ -191,7 +202,7 @@ def _fetcher(
     return listening
 
 
-class _RecordingFetcher(Fetcher):
+class RecordingFetcher(Fetcher):
     """A Fetcher that records why a file could not be delivered."""
 
     failures: list[FetchResult]
@@ -203,7 +214,7 @@ class _RecordingFetcher(Fetcher):
         return found
 
 
-async def _read_recovery_end(place: TemporaryServer) -> Replayed:
+async def read_recovery_end(place: TemporaryServer) -> Replayed:
     """Query where recovery ended. The server keeps these values for as long as it runs."""
     session = await place.server.connect("postgres", name="matriarch drill")
     try:

@@ -96,7 +96,10 @@ async def drill(
 
 
 def make_server(task: DrillTask) -> TemporaryServer:
-    folder = Path(task.folder)
+    return make_server_in(Path(task.folder))
+
+
+def make_server_in(folder: Path) -> TemporaryServer:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     # The sockets get a separate directory, because their paths must be short.
     return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))

@@ -19,7 +19,7 @@ from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.drill.settings import HBA, PORT, extension_settings, last_log_error, settings
 from matriarch.engines.postgresql.server import Server, restore_parameters
 from matriarch.engines.postgresql.subprocesses import data_major, find_tool
-from matriarch.postgres.controldata import parse_controldata
+from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 
 LOOK_EVERY = 0.2  # Seconds between polls.
@@ -41,6 +41,8 @@ class TemporaryServer:
     loopback_role: str | None = None
     """A role that may also connect to 127.0.0.1 without a password. Use this only in a Pod's own network."""
     loopback_settings: dict[str, str] = field(default_factory=dict)
+    overrides: dict[str, str] = field(default_factory=dict)
+    """Settings that replace those of a drill."""
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
     _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # The running initdb or other tool.
     _stopped: bool = False
@@ -99,18 +101,30 @@ class TemporaryServer:
             await asyncio.sleep(LOOK_EVERY)
         await self.start(extensions)
 
-    async def _start(self, extensions: Mapping[str, Collection[str]]) -> None:
-        major = data_major(self.data)
-        control = parse_controldata(
-            await asyncio.to_thread(self._tool, "pg_controldata", ["-D", str(self.data)], major)
+    async def read_control(self) -> ControlData:
+        arguments = ["-D", str(self.data)]
+        return parse_controldata(
+            await asyncio.to_thread(self._tool, "pg_controldata", arguments, data_major(self.data))
         )
+
+    async def _start(self, extensions: Mapping[str, Collection[str]]) -> None:
+        await self.launch(extensions)
+        while not await self._answers():
+            self.check_running()
+            await asyncio.sleep(LOOK_EVERY)
+
+    async def launch(self, extensions: Mapping[str, Collection[str]]) -> None:
+        """Start the server without waiting for it. One that is already running is stopped in immediate mode."""
+        if self._process is not None:
+            await asyncio.to_thread(_quit, self._process)
+        major, control = data_major(self.data), await self.read_control()
         hba = HBA if self.loopback_role is None else f'{HBA}host all "{self.loopback_role}" 127.0.0.1/32 trust\n'
         for name, text in (("drill.conf", ""), ("hba", hba), ("ident", "")):
             (self.folder / name).write_text(text)
         self.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
         prepared = control.critical.get("max_prepared_transactions", 0)
         chosen = settings(str(self.sockets), str(self.folder / "hba"), str(self.folder / "ident"), prepared)
-        chosen = {**chosen, **origin_limits(major), **extension_settings(extensions)}
+        chosen = {**chosen, **origin_limits(major), **extension_settings(extensions), **self.overrides}
         if self.loopback_role is not None:
             chosen = {**chosen, "listen_addresses": "127.0.0.1", **self.loopback_settings}
         program = find_tool("postgres", major)
@@ -126,13 +140,13 @@ class TemporaryServer:
                 stderr=log,
                 start_new_session=True,
             )
-        while not await self._answers():
-            if self._process.poll() is not None:
-                raise Corrupt(
-                    f"PostgreSQL failed to start on the restored data: {self.complaint()}",
-                    reason=Reason.RESTORE_FAILED,
-                )
-            await asyncio.sleep(LOOK_EVERY)
+
+    def check_running(self) -> None:
+        """Raise Corrupt (RestoreFailed), with PostgreSQL's error message, if the server has exited."""
+        if self._process is None or self._process.poll() is not None:
+            raise Corrupt(
+                f"PostgreSQL failed to start on the restored data: {self.complaint()}", reason=Reason.RESTORE_FAILED
+            )
 
     async def _answers(self) -> bool:
         try:
@@ -167,14 +181,8 @@ class TemporaryServer:
             working, process, self._process = self._working, self._process, None
         if working is not None:
             _end_group(working)
-        if process is None:
-            return
-        for number, within in ((signal.SIGQUIT, STOP_WITHIN), (signal.SIGKILL, STOP_WITHIN)):
-            with contextlib.suppress(ProcessLookupError):
-                process.send_signal(number)
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(within)
-                return
+        if process is not None:
+            _quit(process)
 
     def _tool(self, name: str, arguments: list[str], major: int | None) -> str:
         environment = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)}
@@ -209,6 +217,15 @@ class TemporaryServer:
             text = " ".join((complaint or output).split())[-300:]
             raise Unavailable(f"{name} failed on the temporary server: {text}", reason=Reason.TARGET_UNAVAILABLE)
         return output
+
+
+def _quit(postmaster: subprocess.Popen[bytes]) -> None:
+    for number in (signal.SIGQUIT, signal.SIGKILL):
+        with contextlib.suppress(ProcessLookupError):
+            postmaster.send_signal(number)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            postmaster.wait(STOP_WITHIN)
+            return
 
 
 def _end_group(process: subprocess.Popen[str]) -> None:

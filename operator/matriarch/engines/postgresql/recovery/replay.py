@@ -46,7 +46,7 @@ _LOOK = 0.2  # Seconds between polls.
 _STOP = 1800.0  # Seconds allowed for the shutdown checkpoint of a large cache on a slow disk.
 _BEGINS = 60.0  # Seconds allowed for the WAL fetcher to start listening.
 _READY = 30.0  # Seconds allowed for the server to respond once it reports "ready".
-_NOT_REACHED = "recovery ended before configured recovery target was reached"
+TARGET_NOT_REACHED_LINE = "recovery ended before configured recovery target was reached"
 _WITHIN_BACKUP = "requested recovery stop point is before consistent recovery point"
 _LAST = re.compile(r"last completed transaction was at log time (\S+ \S+)")
 _NOT_GIVEN = re.compile(r"^matriarch-wal: (.+) \((\w+)\)$", re.MULTILINE)
@@ -283,7 +283,7 @@ def _end(pgdata: Path, last: datetime | None) -> Replayed:
 
 def _error_from_log(log_lines: deque[str]) -> MatriarchError:
     text = "\n".join(log_lines)
-    if _NOT_REACHED in text:
+    if TARGET_NOT_REACHED_LINE in text:
         last = _LAST.findall(text)
         return NotReached(last[-1] if last else "")
     # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.

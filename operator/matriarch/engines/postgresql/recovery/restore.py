@@ -53,6 +53,7 @@ class PhysicalRestoreRequest:
       `tracker.reused` reports how much was copied.
     - `alone` configures the copy so that a user can start it manually on any machine. Without it, the caller must
       supply its own settings.
+    - `temporary` skips the flush to disk, for a copy that need not survive a crash.
     """
 
     store: Store
@@ -66,6 +67,7 @@ class PhysicalRestoreRequest:
     accept_suspect: bool = False
     reuse: Path | None = None
     alone: bool = False
+    temporary: bool = False
     workers: int = 2
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
@@ -176,7 +178,8 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     if request.alone:
         standalone.write_local_hba(root)
     (root / "recovery.signal").touch(mode=0o600)
-    _sync(root, contents, request.stop)
+    if not request.temporary:
+        _sync(root, contents, request.stop)
     (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)
     _sync_path(root / "global")
     _sync_path(root)

@@ -1,0 +1,1 @@
+"""Undo one committed transaction. `run.py` is the entry point, and docs/decisions/undo.md explains the design."""
