@@ -23,7 +23,7 @@ from matriarch.cli.commands import (
     recover,
     serve,
 )
-from matriarch.cli.commands.backups import backup, restore
+from matriarch.cli.commands.backups import backup, restore, undo
 from matriarch.cli.commands.backups.keys import keys_app
 from matriarch.cli.commands.diagnostics import activity, audit, doctor, forecast, insights, inspect, logs, report
 from matriarch.cli.commands.migrate import migrate_app
@@ -94,6 +94,7 @@ app.add_section("Back up and restore", {
     "backup": backup.backup,
     "backups": backup.backups,
     "restore": restore.restore,
+    "undo": undo.undo,
     "verify": backup.verify,
     "drill": restore.drill,
     "expire": backup.expire,

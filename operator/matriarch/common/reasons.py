@@ -55,6 +55,7 @@ class Reason(enum.StrEnum):
     TARGET_TOO_LATE = "TargetTooLate"  # the recovery target is after the newest archived WAL
     WAL_MISSING = "WalMissing"
     TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed without reaching the recovery target
+    CANNOT_UNDO = "CannotUndo"  # undo does not support the transaction, or the schema has changed since
     NEEDED_BY_INCREMENT = "NeededByIncrement"  # an incremental backup depends on the backup to be deleted
     EXTENSION_MISSING = "ExtensionMissing"  # the new major version lacks an extension that a database has
     NOT_UPGRADABLE = "NotUpgradable"  # an upgrade would lose an object, such as a logical slot
