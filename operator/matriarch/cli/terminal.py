@@ -36,7 +36,7 @@ class Exit(IntEnum):
     INTERRUPTED = 130
 
 
-_NOT_FOUND = {"BackupNotFound", "NotFound", "BucketMissing", "ManifestMissing", "DatabaseNotFound"}
+_NOT_FOUND = {"BackupNotFound", "NotFound", "BucketMissing", "ManifestMissing", "DatabaseNotFound", "TableNotFound"}
 _USAGE = {"BackupAmbiguous", "BadSpec", "KeyMissing", "BadKey", "Usage"}
 
 

@@ -34,6 +34,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.comparison_spec import CompareTask
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.litestream import ShippedTarget
+from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
@@ -48,7 +49,7 @@ KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
     "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare",
-    "upgrade", "predecessor", "locate", "convert",
+    "upgrade", "predecessor", "locate", "convert", "tables", "undo",
 ]  # fmt: skip
 
 
@@ -173,6 +174,25 @@ class RecoverTask:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TablesTask:
+    """Restore tables beside the live ones. An older image rejects this task, instead of restoring everything."""
+
+    backup: str  # any form of backupId
+    names: tuple[str, ...]  # as the user typed them
+    into_schema: str  # on SQLite, a prefix of the tables' names
+    restore_id: str  # recorded on the copies, so that a retry recognizes them
+    folder: str  # the directory for the temporary copy of the whole backup
+    database: str = ""  # the database in the backup
+    moment: RecoveryTarget = RecoveryTarget()
+    written: WalPoint | None = None  # all commits up to the target precede this
+    shipped: ShippedTarget | None = None  # SQLite: read this instead of `backup`
+    manifest_sha256: str | None = None
+    allow_unencrypted: bool = False
+    trust_source: bool = False
+    free_bytes: int | None = None  # on the live primary's volume, if known
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class VerifyTask:
     backup: str = "latest"
     method: Literal["logical", "physical"] | None = None  # reject the other method; `latest` is the newest of this one
@@ -215,6 +235,8 @@ class JobSpec:
     tend: MaintenanceTask | None = None
     compare: CompareTask | None = field(default=None, metadata=LEFT_OUT)
     convert: ConvertTask | None = field(default=None, metadata=LEFT_OUT)
+    tables: TablesTask | None = field(default=None, metadata=LEFT_OUT)
+    undo: UndoTask | None = field(default=None, metadata=LEFT_OUT)
     migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
     rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
     maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)

@@ -50,7 +50,8 @@ def verified_backup_ids(
     backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]
 ) -> frozenset[str]:
     """Return the IDs of backups that a completed Restore or a passed drill has verified."""
-    restored = {status(r).get("backupName") for r in restores if status(r).get("phase") == Phase.COMPLETE}
+    whole = (r for r in restores if r.get("spec", {}).keys().isdisjoint(("tables", "undo", "database")))
+    restored = {status(r).get("backupName") for r in whole if status(r).get("phase") == Phase.COMPLETE}
     drills = [drill for schedule in schedules for drill in status(schedule).get("drills") or ()]
     return frozenset(
         {s["id"] for s in map(status, backups) if s.get("id") and s.get("backupName") in restored}

@@ -27,7 +27,7 @@ def verify(job: Job, task: VerifyTask) -> Result:
     assert task.shipped is not None  # it selected this handler
     job.store.check()
     with tempfile.TemporaryDirectory() as scratch:
-        done = _restore_file(job, task.shipped, Path(scratch, "app.db"), _find_cluster_folder(job.store))
+        done = restore_file(job, task.shipped, Path(scratch, "app.db"), _find_cluster_folder(job.store))
     message = f"The database as of {done.time} is intact."
     return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, shipped=done)
 
@@ -44,7 +44,7 @@ def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Pat
         shutil.rmtree(staging, ignore_errors=True)  # left by a killed attempt
         staging.mkdir()
     try:
-        done = _restore_file(job, task.shipped, staging / path.name, "")
+        done = restore_file(job, task.shipped, staging / path.name, "")
         job.stop.check()
         job.tracker.step("Switching")
         check_target(path, task)
@@ -53,7 +53,7 @@ def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Pat
         shutil.rmtree(staging, ignore_errors=True)
 
 
-def _restore_file(job: Job, target: ShippedTarget, output: Path, folder: str) -> ShippedResult:
+def restore_file(job: Job, target: ShippedTarget, output: Path, folder: str) -> ShippedResult:
     job.tracker.step("Checking")
     shipped = ShippedDatabase(Path(PROGRAM), job.spec.required_store.below(folder), job.stop)
     time, until = (datetime.fromisoformat(text) if text else None for text in (target.time, target.shipped_until))
