@@ -17,7 +17,7 @@ from dev.demo.story import BACKUP, CLUSTER, COPY, Demo
 from dev.host import DevError
 from dev.kubectl import exports
 
-STEPS = 17
+STEPS = 18
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
@@ -60,6 +60,8 @@ def tell(display: Display, demo: Demo) -> None:
         demo.restore(step)
     with display.step("Comparison of every table with the backup's manifest") as step:
         demo.comparison(step)
+    with display.step("matriarch undo: a DELETE without WHERE, and its cascades") as step:
+        demo.undo(step)
     with display.step("Insights and the dashboard") as step:
         demo.dashboard(step)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from bench.figures import Figures
 from dev import cluster, dashboard, images, install, setup
 from dev.codepal import schema
-from dev.demo import NAME, NAMESPACE, tunnels
+from dev.demo import NAME, NAMESPACE, mistake, tunnels
 from dev.demo.compare import compare
 from dev.demo.display import Step
 from dev.demo.laptop import Laptop
@@ -104,7 +104,7 @@ class Demo:
         """Three instances of PostgreSQL: a write waits until a replica has it on disk."""
         store = s3_store(STORE, BUCKET, self.s3.endpoint, SECRET)
         started = time.monotonic()
-        self.orders.apply(backup={"stores": [store]})
+        self.orders.apply(backup={"stores": [store], "walArchive": {"enabled": True}})
         found = self.orders.wait_ready(timeout=240, tick=lambda _: self._note_instances(step))
         status = found["status"]
         step.result = (
@@ -250,6 +250,10 @@ class Demo:
         ]
         lines += [f"  {one.table:<{width}} {one.rows:>8,} rows  {one.hash}" for one in seen]
         step.result = "\n".join(lines)
+
+    def undo(self, step: Step) -> None:
+        """Delete all projects by mistake, and undo that transaction."""
+        step.result = mistake.delete_and_undo(self.orders)
 
     def dashboard(self, step: Step) -> None:
         """Create an account for the dashboard, and read the cluster's insights with it."""

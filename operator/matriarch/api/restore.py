@@ -1,7 +1,10 @@
-"""The Restore resource: restores one backup, once, into a new cluster or in place.
+"""The Restore resource: restores one backup, once, into a new cluster, in place, or beside the live tables.
 
 It is a separate object and not part of the cluster's spec. A source left in the spec would roll the data back when a
 pruned cluster is recreated from Git. (`spec.bootstrap.fromStore` is safe there, because it names no backup.)
+
+An older CRD or controller drops the fields that narrow a Restore. What remains must never replace the whole cluster,
+so `tables` and `undo` exclude `inPlace`, and `database` changes its confirmation.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
+from matriarch.api.backup.drill import DrillStorage
 from matriarch.api.backup.options import MAX_RATE
 from matriarch.api.backup.stores import (
     ONE_KIND,
@@ -204,7 +208,7 @@ class RestoreTarget(Model):
     """The cluster to restore into, in the same namespace."""
 
     cluster: ClusterName
-    """A new name creates a DatabaseCluster. An existing one requires `inPlace`."""
+    """A new name creates a DatabaseCluster. An existing one requires `inPlace`, `tables` or `undo`."""
     overrides: Overrides | None = None
     """For a new cluster only."""
     hold_scheduled_jobs: bool | None = None
@@ -249,8 +253,8 @@ class InPlace(Model):
     primary's volume until its removal is confirmed.
     """
 
-    confirm: Annotated[str, Field(max_length=63)]
-    """Must equal `target.cluster`."""
+    confirm: Annotated[str, Field(max_length=127)]
+    """Must equal `target.cluster`, or `<cluster>/<database>` if `database` is set."""
     skip_safety_backup: bool | None = None
     """Lets a physical or SQLite restore replace data that can no longer be backed up. The old data is still kept."""
     accept_data_loss: bool | None = None
@@ -259,6 +263,44 @@ class InPlace(Model):
     """Deployments and StatefulSets to scale to zero before the safety backup. They are scaled back when the Restore
     ends, even on failure.
     """
+
+
+TableNames = Annotated[
+    list[Annotated[str, Field(min_length=1, max_length=300)]],
+    Field(min_length=1, max_length=200, json_schema_extra=LIST_ATOMIC),
+]
+
+
+class RestoreTables(Model):
+    """Puts tables of the backup beside the live ones, while the application runs. Only a copy's owner gets access."""
+
+    names: TableNames
+    """Such as `User` or `billing.invoice`. Quotes are optional."""
+    into_schema: Annotated[str, Field(min_length=1, max_length=63)]
+    """A schema without live tables, which is created if needed. For SQLite, a prefix of the tables' names."""
+    storage: DrillStorage | None = None
+    """Volume of the temporary PostgreSQL server."""
+
+
+class Undo(Model):
+    """Lists transactions, or previews or reverts one. `source` is any physical backup beside the WAL archive."""
+
+    since: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
+    """Lists the transactions since this time. Defaults to an hour before the Restore's creation."""
+    limit: Annotated[int, Field(ge=0, le=10_000)] | None = None
+    """The number of transactions or rows in the report. Defaults to 20."""
+    transaction: Annotated[str, Field(max_length=19, pattern=r"^[0-9]{1,19}$")] | None = None
+    """The ID of the transaction to preview or revert."""
+    confirm: Annotated[str, Field(max_length=63)] | None = None
+    """Set this to `target.cluster` to revert the transaction. Otherwise nothing is changed."""
+    skip_conflicts: bool | None = None
+    """Reverts the other rows if some have conflicts."""
+    skip_tables: TableNames | None = None
+    """Tables to leave as they are."""
+    report_token_sha256: Annotated[str, Field(max_length=64, pattern=r"^[0-9a-f]{64}$")] | None = None
+    """Set by `matriarch undo`, which presents the token through a port-forward to receive row values."""
+    storage: DrillStorage | None = None
+    """Volume of the temporary PostgreSQL server."""
 
 
 class RestoreSpec(OneShot):
@@ -271,20 +313,69 @@ class RestoreSpec(OneShot):
     SQLite, `time` and `to: latest` restore the shipped changes of the source's cluster.
     """
     in_place: InPlace | None = None
+    database: Annotated[str, Field(min_length=1, max_length=63)] | None = None
+    """Restores only this database of a logical backup. With `tables`, the database that has them, which defaults to
+    the application's.
+    """
+    tables: RestoreTables | None = None
+    undo: Undo | None = None
     max_rate: Quantity | None = None
     """Limit for backup data and WAL in uncompressed bytes per second, such as `50Mi`. Unlimited by default."""
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the Restore works inside a cluster that keeps serving clients."""
+        return self.tables is not None or self.undo is not None
 
     rules: ClassVar[tuple[Rule, ...]] = (
         *OneShot.rules,
         MAX_RATE,
         Rule(
-            cel="!has(self.inPlace) || self.inPlace.confirm == self.target.cluster",
+            cel="!has(self.inPlace) || !has(self.database) ||"
+            " self.inPlace.confirm == self.target.cluster + '/' + self.database",
+            message="inPlace.confirm must be <cluster>/<database> to replace one database",
+            field=".inPlace.confirm",
+            broken=lambda s: bool(
+                s.in_place and s.database and s.in_place.confirm != f"{s.target.cluster}/{s.database}"
+            ),
+        ),
+        Rule(
+            cel="[has(self.inPlace), has(self.tables), has(self.undo)].filter(x, x).size() <= 1",
+            message="set at most one of inPlace, tables and undo",
+            broken=lambda s: sum(x is not None for x in (s.in_place, s.tables, s.undo)) > 1,
+        ),
+        Rule(
+            cel="!(has(self.tables) || has(self.undo)) || !(has(self.target.overrides) ||"
+            " has(self.target.holdScheduledJobs) || has(self.target.postgresTablesInto))",
+            message="tables and undo work in an existing cluster: set only target.cluster",
+            field=".target",
+            broken=lambda s: s.is_live and len(s.target.model_dump(exclude_none=True)) > 1,
+        ),
+        Rule(
+            cel="!has(self.undo) || !(has(self.recoveryTarget) || has(self.database))",
+            message="undo finds its time and database from the transaction: remove recoveryTarget and database",
+            field=".undo",
+            broken=lambda s: bool(s.undo and (s.recovery_target or s.database)),
+        ),
+        Rule(
+            cel="!has(self.undo) || !has(self.undo.confirm) ||"
+            " (has(self.undo.transaction) && self.undo.confirm == self.target.cluster)",
+            message="undo.confirm must equal target.cluster, and needs undo.transaction",
+            field=".undo.confirm",
+            broken=lambda s: (
+                s.undo is not None
+                and s.undo.confirm is not None
+                and (s.undo.transaction is None or s.undo.confirm != s.target.cluster)
+            ),
+        ),
+        Rule(
+            cel="!has(self.inPlace) || has(self.database) || self.inPlace.confirm == self.target.cluster",
             message="inPlace.confirm must equal target.cluster: this replaces the data of that cluster",
             message_cel="'inPlace.confirm must be ' + self.target.cluster + ', the cluster whose data is replaced'",
             field=".inPlace.confirm",
             broken=lambda s: (
                 f"inPlace.confirm must be {s.target.cluster}, the cluster whose data is replaced"
-                if s.in_place is not None and s.in_place.confirm != s.target.cluster
+                if s.in_place is not None and s.database is None and s.in_place.confirm != s.target.cluster
                 else None
             ),
         ),

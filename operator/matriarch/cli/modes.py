@@ -37,8 +37,7 @@ BACKUPS: Mapping[str, str] = _STORE
 
 RESTORE: Mapping[str, str] = {
     **_STORE,
-    "database": "--database requires --store and --to. In Kubernetes, a Restore replaces all databases: restore with "
-    "--as NEW and copy the database from there.",
+    "folder": "--folder requires --store. In Kubernetes, the Job has a temporary volume.",
     "backup_id": "--backup requires --store. In Kubernetes, select the Backup with --from.",
     "to": "--to requires --store. In Kubernetes, restore into a cluster with --as NEW or --in-place.",
     "to_directory": "--to-directory requires --store. In Kubernetes, restore into a cluster with --as NEW or "
@@ -59,7 +58,25 @@ RESTORE: Mapping[str, str] = {
 }
 """Options that `matriarch restore NAME` rejects."""
 
-_PHYSICAL_ONLY = "requires a physical backup and --to-directory. A logical backup has no point-in-time recovery."
+RESTORE_TABLES: Mapping[str, str] = {
+    name: f"{flag} does not apply to --table, which adds copies to the running database and replaces nothing."
+    for name, flag in {
+        "new": "--as",
+        "amcheck": "--amcheck or --no-amcheck",
+        **{
+            name: f"--{name.replace('_', '-')}"
+            for name in (
+                "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
+                "reuse", "restore_command", "accept_suspect", "jobs",
+            )
+        },
+    }.items()
+}  # fmt: skip
+"""Options that `matriarch restore --table T` rejects."""
+
+_PHYSICAL_ONLY = (
+    "requires a physical backup and --to-directory or --table. A logical backup has no point-in-time recovery."
+)
 
 RESTORE_TO: Mapping[str, str] = {
     "new": "--as requires NAME and --from, in Kubernetes. With --store, --to sets the destination.",

@@ -49,8 +49,9 @@ def test_the_laptop_has_no_root_and_reaches_only_the_api_server(laptop: Laptop, 
 
 
 def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -> None:
-    make(laptop, "demo", "CLUSTER=existing", timeout=480)
+    make(laptop, "demo", "CLUSTER=existing", timeout=570)
 
+    assert [holds(r, "Complete") for r in kubectl.list("restore", NAMESPACE) if "undo" in r["spec"]] == [True]
     assert holds(kubectl.get("restore", "orders-copy", NAMESPACE), "Complete")
     assert Cluster(kubectl, NAMESPACE, "orders-copy").database().value("SELECT count(*) FROM outage_writes") >= 400
 

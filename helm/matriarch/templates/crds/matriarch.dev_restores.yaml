@@ -86,9 +86,26 @@ spec:
                     takes over 15 minutes'
                   rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                 - fieldPath: .inPlace.confirm
+                  message: inPlace.confirm must be <cluster>/<database> to replace one database
+                  rule: '!has(self.inPlace) || !has(self.database) || self.inPlace.confirm == self.target.cluster + ''/''
+                    + self.database'
+                - message: set at most one of inPlace, tables and undo
+                  rule: '[has(self.inPlace), has(self.tables), has(self.undo)].filter(x, x).size() <= 1'
+                - fieldPath: .target
+                  message: 'tables and undo work in an existing cluster: set only target.cluster'
+                  rule: '!(has(self.tables) || has(self.undo)) || !(has(self.target.overrides) || has(self.target.holdScheduledJobs)
+                    || has(self.target.postgresTablesInto))'
+                - fieldPath: .undo
+                  message: 'undo finds its time and database from the transaction: remove recoveryTarget and database'
+                  rule: '!has(self.undo) || !(has(self.recoveryTarget) || has(self.database))'
+                - fieldPath: .undo.confirm
+                  message: undo.confirm must equal target.cluster, and needs undo.transaction
+                  rule: '!has(self.undo) || !has(self.undo.confirm) || (has(self.undo.transaction) && self.undo.confirm ==
+                    self.target.cluster)'
+                - fieldPath: .inPlace.confirm
                   message: 'inPlace.confirm must equal target.cluster: this replaces the data of that cluster'
                   messageExpression: '''inPlace.confirm must be '' + self.target.cluster + '', the cluster whose data is replaced'''
-                  rule: '!has(self.inPlace) || self.inPlace.confirm == self.target.cluster'
+                  rule: '!has(self.inPlace) || has(self.database) || self.inPlace.confirm == self.target.cluster'
                 - fieldPath: .target.holdScheduledJobs
                   message: 'holdScheduledJobs is for a new cluster: with inPlace, set the DatabaseCluster''s parameters'
                   rule: '!has(self.inPlace) || !has(self.target.holdScheduledJobs) || !self.target.holdScheduledJobs'
@@ -519,7 +536,7 @@ spec:
                       rule: '!self.cluster.endsWith(''-pooler'')'
                   properties:
                     cluster:
-                      description: A new name creates a DatabaseCluster. An existing one requires `inPlace`.
+                      description: A new name creates a DatabaseCluster. An existing one requires `inPlace`, `tables` or `undo`.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
@@ -1828,8 +1845,8 @@ spec:
                   type: object
                   properties:
                     confirm:
-                      description: Must equal `target.cluster`.
-                      maxLength: 63
+                      description: Must equal `target.cluster`, or `<cluster>/<database>` if `database` is set.
+                      maxLength: 127
                       type: string
                     skipSafetyBackup:
                       description: Lets a physical or SQLite restore replace data that can no longer be backed up. The old
@@ -1859,6 +1876,111 @@ spec:
                             maxLength: 63
                             pattern: ^([A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?)?$
                             type: string
+                database:
+                  description: Restores only this database of a logical backup. With `tables`, the database that has them,
+                    which defaults to the application's.
+                  maxLength: 63
+                  minLength: 1
+                  type: string
+                tables:
+                  description: Puts tables of the backup beside the live ones, while the application runs. Only a copy's owner
+                    gets access.
+                  required:
+                    - names
+                    - intoSchema
+                  type: object
+                  properties:
+                    names:
+                      description: Such as `User` or `billing.invoice`. Quotes are optional.
+                      maxItems: 200
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        maxLength: 300
+                        minLength: 1
+                        type: string
+                    intoSchema:
+                      description: A schema without live tables, which is created if needed. For SQLite, a prefix of the tables'
+                        names.
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    storage:
+                      description: Volume of the temporary PostgreSQL server.
+                      type: object
+                      properties:
+                        size:
+                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
+                          maxLength: 32
+                          minLength: 1
+                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          type: string
+                        storageClassName:
+                          description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
+                undo:
+                  description: Lists transactions, or previews or reverts one. `source` is any physical backup beside the
+                    WAL archive.
+                  type: object
+                  properties:
+                    since:
+                      description: Lists the transactions since this time. Defaults to an hour before the Restore's creation.
+                      maxLength: 40
+                      pattern: ^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}(:?\d{2})?)$
+                      type: string
+                    limit:
+                      description: The number of transactions or rows in the report. Defaults to 20.
+                      maximum: 10000
+                      minimum: 0
+                      type: integer
+                    transaction:
+                      description: The ID of the transaction to preview or revert.
+                      maxLength: 19
+                      pattern: ^[0-9]{1,19}$
+                      type: string
+                    confirm:
+                      description: Set this to `target.cluster` to revert the transaction. Otherwise nothing is changed.
+                      maxLength: 63
+                      type: string
+                    skipConflicts:
+                      description: Reverts the other rows if some have conflicts.
+                      type: boolean
+                    skipTables:
+                      description: Tables to leave as they are.
+                      maxItems: 200
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        maxLength: 300
+                        minLength: 1
+                        type: string
+                    reportTokenSha256:
+                      description: Set by `matriarch undo`, which presents the token through a port-forward to receive row
+                        values.
+                      maxLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                      type: string
+                    storage:
+                      description: Volume of the temporary PostgreSQL server.
+                      type: object
+                      properties:
+                        size:
+                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
+                          maxLength: 32
+                          minLength: 1
+                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                          type: string
+                        storageClassName:
+                          description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
+                          maxLength: 253
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                          type: string
                 maxRate:
                   description: Limit for backup data and WAL in uncompressed bytes per second, such as `50Mi`. Unlimited by
                     default.

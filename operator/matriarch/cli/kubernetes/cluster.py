@@ -271,10 +271,10 @@ def make_backup(
         note(f"requested backup {made['metadata']['name']}")
         return await wait_for(kube, made, timeout) if wait else made
 
-    _report_result(call(work, namespace, interrupted=_cancel_hint(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, namespace, interrupted=cancel_hint(obj)), wait=wait, as_json=as_json)
 
 
-def _cancel_hint(obj: Object) -> str:
+def cancel_hint(obj: Object) -> str:
     """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
     kind, name = obj["kind"], obj["metadata"]["name"]
     cancel = f"{kubectl()} delete {kind.lower()} {name}"
@@ -289,14 +289,14 @@ def recovery_target(moment: Target) -> Object:
 def make_restore(
     cluster: str, wanted: str, namespace: str | None, *, to: str, in_place: bool, skip_safety: bool,
     moment: Target | None, application: Mapping[str, str], max_rate: str | None, wait: bool, timeout: float,
-    as_json: bool, accept_data_loss: bool = False,
+    as_json: bool, accept_data_loss: bool = False, database: str | None = None, tables: Object | None = None,
 ) -> None:  # fmt: skip
     """Create a Restore from the Backup `wanted` of `cluster` into the cluster `to`, new or in place.
 
     `moment` is the recovery target. `application` holds the labels of workloads to stop during the restore, if any.
     """
     confirmed: Object = {
-        "confirm": to,
+        "confirm": f"{to}/{database}" if database else to,
         **({"skipSafetyBackup": True} if skip_safety else {}),
         **({"acceptDataLoss": True} if accept_data_loss else {}),
         **({"applicationSelector": {"matchLabels": dict(application)}} if application else {}),
@@ -308,6 +308,8 @@ def make_restore(
         "spec": {
             "source": {"backup": {"name": wanted}},
             "target": {"cluster": to},
+            **({"database": database} if database else {}),
+            **({"tables": tables} if tables else {}),
             **({"inPlace": confirmed} if in_place else {}),
             **({"recoveryTarget": recovery_target(moment)} if moment is not None else {}),
             **({"maxRate": max_rate} if max_rate is not None else {}),
@@ -321,18 +323,30 @@ def make_restore(
             chosen = records.find_backup(wanted, backups)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
-        if not in_place and await kube.get("DatabaseCluster", here, to) is not None:
+        if tables:
+            await get_cluster(kube, here, to)
+        elif not in_place and await kube.get("DatabaseCluster", here, to) is not None:
             raise Refused(
                 f"DatabaseCluster {to} already exists. Choose another name with --as, or use --in-place to "
                 "replace its data.",
                 reason="TargetNotEmpty",
             )
         obj["metadata"]["namespace"] = here
-        made = await kube.create(obj)
-        note(f"requested restore {made['metadata']['name']}")
+        made = await create_restore(kube, obj)
         return await wait_for(kube, made, timeout) if wait else made
 
-    _report_result(call(work, namespace, interrupted=_cancel_hint(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, namespace, interrupted=cancel_hint(obj)), wait=wait, as_json=as_json)
+
+
+async def create_restore(kube: Kube, restore: Object) -> Object:
+    """Create the Restore. Raises Refused if an older CRD has dropped a field that narrows it."""
+    made, metadata = await kube.create(restore), restore["metadata"]
+    if dropped := sorted(restore["spec"].keys() - made["spec"].keys()):
+        await kube.delete("Restore", metadata["namespace"], metadata["name"], uid=made["metadata"]["uid"])
+        message = f"The installed Restore CRD has no field {dropped[0]}. Upgrade the operator and its CRDs."
+        raise Refused(message, reason="VersionUnsupported")
+    note(f"requested restore {metadata['name']}")
+    return made
 
 
 async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:

@@ -22,6 +22,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.major_upgrade.data_version import with_reported_version
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import BUSY
+from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
 from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import Conflict, Forbidden, Invalid
@@ -48,7 +49,7 @@ class BackupContext:
     backups: tuple[Object, ...]
     """The cluster's Backups, oldest first."""
     restores: tuple[Object, ...]
-    """The Restores that target this cluster."""
+    """The Restores that fill this cluster or replace its data."""
     schedules: tuple[Object, ...]
     proven: tuple[str, ...]
     """The ids of this cluster's backups that a Restore or a drill has restored successfully."""
@@ -56,6 +57,8 @@ class BackupContext:
     """The ids, or Backup names, of the backups that unfinished Restores read, whatever their target cluster."""
     choosing: str = ""
     """The name of a Restore that has not yet determined which backup it reads."""
+    has_live_restore: bool = False
+    """Whether a Restore of tables or an undo is running. It may read archived WAL."""
 
     @property
     def is_sqlite(self) -> bool:
@@ -116,7 +119,10 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         cluster=cluster,
         defaults=auto_archive.for_backups(cluster, fill(name, cluster.spec)) if cluster is not None else None,
         backups=ours,
-        restores=tuple(r for r in restores if r["spec"]["target"]["cluster"] == name),
+        restores=tuple(r for r in restores if r["spec"]["target"]["cluster"] == name and not is_live(r["spec"])),
+        has_live_restore=any(
+            r["spec"]["target"]["cluster"] == name and is_live(r["spec"]) and not is_finished(r) for r in restores
+        ),
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
         proven=tuple(sorted(records.verified_backup_ids(ours, restores, schedules))),
         read=being_read(ours, restores),
@@ -171,9 +177,8 @@ def _waits_for_backup(restore: Object) -> bool:
 def is_choosing(restore: Object, now: datetime) -> bool:
     """Return whether only the Restore's check can determine its backup, and that check may still be running."""
     known = (restore.get("status") or {}).get("backupName") or restore["spec"]["source"].get("backup")
-    return (
-        not is_finished(restore) and not known and not _named(restore) and now - creation_time(restore) < CHOOSES_WITHIN
-    )
+    is_open = "undo" in restore["spec"] or not (known or _named(restore))  # an undo chooses by the transaction
+    return is_open and not is_finished(restore) and now - creation_time(restore) < CHOOSES_WITHIN
 
 
 def _named(restore: Object) -> str:

@@ -111,7 +111,8 @@ def _facts(
 def _busy(context: BackupContext) -> bool:
     begun = any((b.get("status") or {}).get("backupName") for b in context.open)
     passes = [(s.get("status") or {}).get("retention") or {} for s in context.schedules]
-    return begun or context.restoring is not None or any(p.get("after") and not p.get("finishedAt") for p in passes)
+    restoring = context.restoring is not None or context.has_live_restore
+    return begun or restoring or any(p.get("after") and not p.get("finishedAt") for p in passes)
 
 
 def _archives_to(context: BackupContext, store: BackupStore) -> bool:

@@ -8,6 +8,7 @@ from matriarch.api.database import Database
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
 from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.restore.live import is_live
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources.members import PARENT_LABEL
@@ -59,7 +60,7 @@ async def not_writable(cluster: DatabaseCluster, env: Env) -> Verdict | None:
 
 def _is_changing_data(restore: Object) -> bool:
     """An in-place Restore can wait in its first steps for a long time, while clients still need their policies."""
-    if is_finished(restore):
+    if is_finished(restore) or is_live(restore["spec"]):
         return False
     steps = (restore.get("status") or {}).get("steps") or ()
     started = {step["name"] for step in steps if step["state"] != StepState.PENDING}

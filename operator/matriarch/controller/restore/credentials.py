@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.env import Env
+from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.jobs.job import SLOW_DEADLINE, labels
@@ -21,23 +22,29 @@ def secret_name(cluster: str) -> str:
     return f"{cluster}-restore-tls"
 
 
+def secret_of(restore: Object, cluster: str) -> str:
+    """Return the Secret of this Restore. Those that work in a running cluster may overlap, so each has its own."""
+    return secret_name(f"{cluster}-{restore['metadata']['uid'][:8]}" if is_live(restore["spec"]) else cluster)
+
+
 async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
     """Issue the certificate unless this Restore already has it. The Secret is deleted with the Restore at the latest.
 
     Raises Unavailable while the cluster has no CA to sign it.
     """
     namespace, uid = restore["metadata"]["namespace"], restore["metadata"]["uid"]
-    there = await env.kube.get("Secret", namespace, secret_name(cluster))
+    name = secret_of(restore, cluster)
+    there = await env.kube.get("Secret", namespace, name)
     if there is not None:
         if _belongs(there, uid):
             return
         if not labels(cluster, "restore").items() <= (there["metadata"].get("labels") or {}).items():
             raise Refused(
-                f"Secret {secret_name(cluster)} does not belong to the operator, and the restore needs this "
+                f"Secret {name} does not belong to the operator, and the restore needs this "
                 "name for its certificate. Nothing was restored. Give your Secret another name.",
                 reason="NameTaken",
             )
-        await env.kube.delete("Secret", namespace, secret_name(cluster), uid=there["metadata"]["uid"])
+        await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
     certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
     if not certificate or not key:
@@ -53,7 +60,7 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
             "kind": "Secret",
             "type": "Opaque",
             "metadata": {
-                "name": secret_name(cluster),
+                "name": name,
                 "namespace": namespace,
                 "labels": labels(cluster, "restore"),
                 "ownerReferences": [
@@ -67,7 +74,7 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
                     }
                 ],
             },
-            "data": {name: base64.b64encode(text.encode()).decode() for name, text in data.items()},
+            "data": {file: base64.b64encode(text.encode()).decode() for file, text in data.items()},
         }
     )
 
@@ -75,9 +82,10 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
 async def revoke(env: Env, restore: Object, cluster: str) -> None:
     """Delete the certificate's Secret if it belongs to this Restore."""
     namespace = restore["metadata"]["namespace"]
-    there = await env.kube.get("Secret", namespace, secret_name(cluster))
+    name = secret_of(restore, cluster)
+    there = await env.kube.get("Secret", namespace, name)
     if there is not None and _belongs(there, restore["metadata"]["uid"]):
-        await env.kube.delete("Secret", namespace, secret_name(cluster), uid=there["metadata"]["uid"])
+        await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
 
 
 def _belongs(secret: Object, uid: str) -> bool:

@@ -12,7 +12,7 @@ from matriarch.controller.bootstrap.state import AWAITING_DATA, BOOTSTRAP_OF, aw
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.status import JobStatus
-from matriarch.controller.restore import in_place, physical
+from matriarch.controller.restore import in_place, physical, selection
 from matriarch.controller.restore import source as restore_source
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.restore.source import RestoreSourceState
@@ -62,7 +62,7 @@ async def facts(
     made = parse_time(restore.metadata.creation_timestamp)
     assert made is not None
     verdict = source.verdict
-    if checking and (source.shipped or mode in (Mode.RECOVER, Mode.REPLACE)):
+    if checking and (source.shipped or source.physical):
         verdict = physical.check_recovery_target(restore) or verdict
     skips = _skips_safety(restore)
     if checking and mode.in_place:
@@ -70,6 +70,7 @@ async def facts(
     if checking:
         verdict = (
             run_once.detect_recreation(found)
+            or await selection.refusal(restore, context, source, env)
             or verdict
             or await restore_source.wait_for_retention(source, namespace, env)
         )
@@ -91,7 +92,7 @@ async def facts(
         now=context.now,
         created=made,
         mode=mode,
-        confirmation=restore.spec.in_place.confirm if restore.spec.in_place else None,
+        confirmation=_confirmed_cluster(restore),
         target_name=context.name,
         phase=Phase(status.phase) if status.phase else None,
         steps=in_place.steps_of(restore, mode),
@@ -100,7 +101,7 @@ async def facts(
         needs=needs,
         target=_target(restore, context),
         target_uid=status.target_uid,
-        leftover=await _leftover(context, env) if checking and not mode.in_place else None,
+        leftover=await _leftover(context, env) if checking and mode in (Mode.NEW, Mode.RECOVER) else None,
         rival=rival,
         rival_gives_way=gives_way,
         later=_later(found, context),
@@ -120,11 +121,17 @@ async def facts(
         workloads=seen.workloads,
         room=seen.pods.room,
         other_version=_other_version(context, source, job_status) if mode is Mode.REPLACE else None,
+        missing_database=selection.missing_database(restore, job_status.report),
         refused=seen.refused,
         left=_left(context, seen.hold),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
         sqlite=await read_sqlite_facts(env, restore, context, source, step),
     )
+
+
+def _confirmed_cluster(restore: Restore) -> str | None:
+    """The schema has checked the database that follows the cluster's name."""
+    return restore.spec.in_place.confirm.partition("/")[0] if restore.spec.in_place else None
 
 
 def _began(restore: Object, since: datetime | None) -> bool:

@@ -53,6 +53,8 @@ def new_cluster_manifest(
         source = None  # another cluster has taken the name of the backup's cluster
     spec = _base(source, checked, sqlite=sqlite)
     spec.pop("tls", None)  # that certificate has the source cluster's names
+    if restore.spec.database and checked.database:  # the Secret must lead to the only database that has data
+        spec["bootstrap"] = {**spec.get("bootstrap", {}), "database": checked.database, "owner": checked.owner}
     if physical:
         _set_version(spec, major(checked.postgres_version) or spec["version"])
     if restore.spec.target.overrides is not None:

@@ -228,7 +228,7 @@ def check_job(
         allow_unencrypted=source.place.key is None,
         moment=recovery_target_of(restore),
         manifest_sha256=source.manifest_sha256,
-        written=_written(restore),
+        written=source_wal_of(restore),
     )
     template = verification.check_job(env, found, restore, context, source, name, verify)
     return replace(template, image=_image(restore, source) or template.image)
@@ -259,7 +259,7 @@ async def recover_job(
         allow_unencrypted=source.place.key is None,
         replaces=restore.spec.in_place is not None,
         replaced=_replaced(cluster) if restore.spec.in_place is not None else None,
-        written=_written(restore),
+        written=source_wal_of(restore),
     )
     template = job_template(
         env, context, source.place, task, name=name, owner=found, source=source.identity, max_rate=restore.spec.max_rate
@@ -286,7 +286,7 @@ def _replaced(cluster: DatabaseCluster) -> repository_spec.ClusterIdentity:
     )
 
 
-def _written(restore: Restore) -> job_spec.WalPoint | None:
+def source_wal_of(restore: Restore) -> job_spec.WalPoint | None:
     known = restore.status.source_wal
     return job_spec.WalPoint(timeline=known.timeline, lsn=known.lsn) if known is not None else None
 

@@ -14,12 +14,20 @@ from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
 from matriarch.controller.conversion.restore import is_conversion, reconcile_conversion
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
-from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, create_job, read_job, resume_job
+from matriarch.controller.jobs.lifecycle import (
+    REFUSALS,
+    clean_up,
+    create_if_absent,
+    create_job,
+    expire_soon,
+    read_job,
+    resume_job,
+)
 from matriarch.controller.jobs.status import ABSENT
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.controller.restore import application, credentials, recovery_target, verification
+from matriarch.controller.restore import application, credentials, live_jobs, recovery_target, verification
 from matriarch.controller.restore import gather as restore_gather
 from matriarch.controller.restore import physical as restore_physical
 from matriarch.controller.restore.new_cluster import new_cluster_manifest, scheduled_jobs_note
@@ -37,7 +45,7 @@ from matriarch.resources import names
 from matriarch.resources.jobs.job import JobTemplate, job_name
 from matriarch.resources.members import PARENT_LABEL
 
-_JOB_STEPS = (Step.VERIFY, Step.RESTORE)
+_JOB_STEPS = (Step.VERIFY, Step.RESTORE, Step.TABLES, Step.UNDO)
 
 
 @reconciles("Restore")
@@ -56,9 +64,10 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
             await application.restart_workloads(env, key.namespace)
         return None
     restore = Restore.model_validate(found)
-    if is_conversion(restore):
+    is_whole = not restore.spec.is_live and restore.spec.database is None  # otherwise the check refuses members
+    if is_whole and is_conversion(restore):
         return await reconcile_conversion(found, restore, env)
-    if await topology_restore.concerns_members(restore, env):
+    if is_whole and await topology_restore.concerns_members(restore, env):
         return await topology_restore.reconcile_restore(found, restore, env)
     context = await gather(key.namespace, target, env)
     source = await source_of(restore, env)
@@ -71,7 +80,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     facts = await restore_gather.facts(
         found, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
     )
-    if step is Step.VERIFY and mode in (Mode.RECOVER, Mode.REPLACE) and job_status.job is None and not facts.work.noted:
+    if step is Step.VERIFY and _recovers(mode, source) and job_status.job is None and not facts.work.noted:
         restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
     if step is Step.VERIFY and source.shipped and job_status.job is None:
@@ -80,12 +89,15 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     plan = plan_restore(facts)
     # With a recovery target or another copy of the store, a failure need not be the Backup's.
     if (
-        restore.spec.recovery_target is None
+        is_whole
+        and restore.spec.recovery_target is None
         and restore.spec.source.store is None
         and (plan.finished or plan.step is not step)
     ):
         await record_attempt(env, key.namespace, source.backup, job_status.report, f"Restore {key.name}")
-    is_copy = not mode.in_place and restore.status.target_uid and BOOTSTRAP_OF not in restore.metadata.labels
+    is_copy = (
+        mode in (Mode.NEW, Mode.RECOVER) and restore.status.target_uid and BOOTSTRAP_OF not in restore.metadata.labels
+    )
     status = restore_status(
         found,
         plan,
@@ -110,6 +122,8 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         await _record_events(env, found, plan, step)
     if job_status.manifest is not None and (plan.step is not step or plan.finished):
         await release_volume(env, job_status.manifest)
+        if mode.is_live and not context.is_sqlite:
+            await expire_soon(env, job_status.manifest)
     await clean_up(env, job_status, delete=plan.finished and plan.phase is Phase.FAILED and job_status.active)
     if plan.finished:
         await credentials.revoke(env, found, target)
@@ -139,11 +153,17 @@ async def _release_deleted(key: Key, env: Env) -> None:
 
 def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
     """Return the restore mode. Once the check has passed, the mode stays the same even if the Backup is deleted."""
+    if restore.spec.is_live:
+        return Mode.TABLES if restore.spec.tables is not None else Mode.UNDO
     begun = begun_physical(restore)
     physical = source.physical if begun is None else begun
     if restore.spec.in_place is not None:
         return Mode.REPLACE if physical else Mode.IN_PLACE
     return Mode.RECOVER if physical else Mode.NEW
+
+
+def _recovers(mode: Mode, source: RestoreSourceState) -> bool:
+    return source.physical if mode.is_live else mode in (Mode.RECOVER, Mode.REPLACE)
 
 
 async def _act(
@@ -165,8 +185,10 @@ async def _act(
         )
     elif plan.create_safety:
         await create_if_absent(env, _safety_backup(restore, context, mode))
+    elif plan.make_job in (Step.TABLES, Step.UNDO):
+        await live_jobs.create(env, found, restore, context, source, name)
     elif plan.make_job is not None and source.place is not None:
-        recovers = mode in (Mode.RECOVER, Mode.REPLACE)
+        recovers = _recovers(mode, source)
         if recovers and plan.make_job is Step.VERIFY:
             template = restore_physical.check_job(env, found, restore, context, source, name)
         elif recovers:
@@ -230,6 +252,7 @@ def _restore_job(
         backup=status.backup_name or source.backup,
         mode="in-place" if mode is Mode.IN_PLACE else "new",
         restore_id=restore.metadata.uid,
+        databases=(restore.spec.database,) if restore.spec.database else (),
         renamed={"postgres": into} if into else None,
         manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
         allow_unencrypted=source.place.key is None,

@@ -148,7 +148,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
         return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
     fit = known if chosen is not None else [b for b in good if ended_before(b, wanted)]
     as_it_ended = wanted is None or wanted.to == "immediate"
-    if chosen is None and as_it_ended and restore.spec.in_place is not None:
+    if chosen is None and as_it_ended and (restore.spec.in_place or restore.spec.tables):
         # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
         fit = [b for b in fit if b["status"]["finishedAt"] <= restore.metadata.creation_timestamp] or fit
     by_store = not fit and wanted is not None
@@ -207,6 +207,10 @@ def ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
 
 def begun_physical(restore: Restore) -> bool | None:
     """Return whether the Restore is physical, according to its steps, or None before its check has passed."""
+    if restore.spec.undo is not None:
+        return True
+    if restore.spec.tables is not None:  # its steps are the same for both methods
+        return ".physical" in restore.status.backup_name if restore.status.backup_name else None
     steps = {step.name: step.state for step in restore.status.steps}
     if steps.get(Step.CHECK) != StepState.DONE:
         return None

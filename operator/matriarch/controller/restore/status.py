@@ -57,7 +57,8 @@ def restore_status(
         status["safetyBackup"] = safety
     if report is not None and report.ok:
         status |= _reported(restore, report)
-        _warned(status["steps"], report, _unnamed(restore, status) if gone and not mode.in_place else "")
+        is_new = mode in (Mode.NEW, Mode.RECOVER)
+        _warned(status["steps"], report, _unnamed(restore, status) if gone and is_new else "")
     verdict = _with_warning(plan, status["steps"])
     status.pop("scheduledJobs", None)
     if scheduled_jobs:
@@ -67,7 +68,7 @@ def restore_status(
     status["conditions"] = one_shot_conditions(previous, plan.phase, verdict, generation, rfc3339(now))
     if plan.finished:
         status["finishedAt"] = rfc3339(now)
-    if plan.phase is Phase.COMPLETE:
+    if plan.phase is Phase.COMPLETE and not mode.is_live:
         status["rtoSeconds"] = round((now - creation_time(restore)).total_seconds())
         taken = parse_time((status.get("checked") or {}).get("takenAt"))
         if taken is not None and "rpoSeconds" not in status:  # without a recovery target, the RPO is the backup's age
@@ -175,6 +176,8 @@ def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
         return recovery_fields(Restore.model_validate(restore), report.recover)
     if report.task == "verify" and report.backup is not None:
         backup = report.backup
+        if selected := restore["spec"].get("database"):
+            backup = replace(backup, databases=tuple(d for d in backup.databases if d.name == selected))
         likely = _applications(backup.databases)
         checked = {
             "manifestSha256": backup.manifest_sha256,

@@ -24,7 +24,7 @@ async def read_sqlite_facts(
     """Return the facts, or None if neither the backup nor the target is known to be SQLite."""
     # A backup that is named by its store is known only after the verify step.
     file_name = restore.status.backup_name or (source.backup if source.manifest_sha256 else None)
-    target = around.cluster if restore.spec.in_place is not None else None
+    target = around.cluster if restore.spec.in_place is not None or restore.spec.is_live else None
     from_sqlite = source.shipped or is_sqlite_backup(file_name or source.backup)
     into_sqlite = target is not None and target.is_sqlite
     if not from_sqlite and not into_sqlite:
@@ -42,6 +42,9 @@ async def read_sqlite_facts(
 def _unsupported_field(restore: Restore) -> str:
     spec, overrides, target = restore.spec, restore.spec.target.overrides, restore.spec.recovery_target
     given = {
+        "undo": spec.undo is not None,
+        "database": spec.database is not None,
+        "tables.storage": spec.tables is not None and spec.tables.storage is not None,
         **{f"recoveryTarget.{field}": getattr(target, field, None) is not None for field in ("lsn", "xid", "name")},
         "recoveryTarget.to: immediate": target is not None and target.to == "immediate",
         "recoveryTarget without source.store.method: litestream": (

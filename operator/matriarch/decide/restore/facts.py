@@ -24,6 +24,13 @@ class Mode(StrEnum):
     """A physical backup into a new cluster."""
     REPLACE = "replace"
     """A physical backup in place."""
+    TABLES = "tables"
+    UNDO = "undo"
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the cluster keeps serving its clients. See `decide/restore/live.py`."""
+        return self in (Mode.TABLES, Mode.UNDO)
 
     @property
     def in_place(self) -> bool:
@@ -54,10 +61,15 @@ class Step(StrEnum):
     """Lift the hold, and wait until the cluster accepts writes."""
     OPEN = "open-door"
     START_APPLICATION = "start-application"
+    TABLES = "tables"
+    """A Job restores the backup to a temporary place, and copies tables from there."""
+    UNDO = "undo"
 
 
 STEPS: Mapping[Mode, tuple[Step, ...]] = {
     Mode.NEW: (Step.CHECK, Step.VERIFY, Step.CREATE, Step.READY, Step.RESTORE),
+    Mode.TABLES: (Step.CHECK, Step.VERIFY, Step.TABLES),
+    Mode.UNDO: (Step.CHECK, Step.UNDO),
     Mode.IN_PLACE: (
         Step.CHECK,
         Step.VERIFY,
@@ -248,6 +260,8 @@ class RestoreFacts:
     """Why it is not known yet what was committed up to the recovery target."""
     busy_heard: datetime | None = None
     """When `busy` last reported progress, or else when it started. Without `busy`, when the last backup ended."""
+    missing_database: Verdict | None = None
+    """Set if the checked backup lacks the selected database."""
     other_version: Verdict | None = None
     """Set if an in-place Restore would put the files of another PostgreSQL major version into the cluster."""
     refused: str | None = None

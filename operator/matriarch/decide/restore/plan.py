@@ -1,6 +1,6 @@
 """Drive one Restore through its steps. A Restore runs once and is never repeated.
 
-There are four modes:
+`decide/restore/live.py` has the modes that work inside a running cluster. The other four are:
 
 - Logical, into a new cluster. The backup is checked, a DatabaseCluster is created and becomes ready, and the backup is
   loaded and compared.
@@ -23,7 +23,7 @@ from datetime import timedelta
 
 from matriarch.decide.backup.plan import START_WITHIN
 from matriarch.decide.jobs import Phase, check_dependency
-from matriarch.decide.restore import application, in_place
+from matriarch.decide.restore import application, in_place, live
 from matriarch.decide.restore.facts import BUSY, STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
@@ -80,6 +80,8 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
             return _safety(facts)
         case Step.RESTORE:
             return _restore(facts)
+        case Step.TABLES | Step.UNDO:
+            return live.plan_job(facts, step)
         case Step.PREPARE:
             return _prepare(facts)
         case Step.STOP:
@@ -95,7 +97,7 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
 def _check(facts: RestoreFacts) -> RestorePlan:
     verdict = _refusal(facts) or _obstacle(facts)
     if verdict is None:
-        target = facts.target.uid if facts.mode.in_place and facts.target else None
+        target = facts.target.uid if (facts.mode.in_place or facts.mode.is_live) and facts.target else None
         return done(facts, Step.CHECK, note_target=target)
     since = facts.created
     # Count from the backup's last progress, so that a failover that interrupts or ends a long backup does not fail the
@@ -131,6 +133,8 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
         if facts.target is not None and facts.target.deleting:
             return stalled_verdict("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
         return None
+    if facts.mode.is_live:
+        return live.check_target(facts)
     if facts.target is not None:
         return stalled_verdict(
             "TargetExists",
@@ -163,6 +167,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     for need in facts.needs:
         if (verdict := check_dependency(need)) is not None:
             return verdict
+    if facts.mode.is_live and facts.target is not None and not facts.target.ready:
+        return wait("ClusterNotReady", f"Waiting for DatabaseCluster {facts.target_name} to accept writes.")
     if facts.mode.in_place:
         if facts.target is None:
             return wait(
@@ -188,8 +194,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
 
 def _verify(facts: RestoreFacts) -> RestorePlan:
     nothing = "Nothing was changed."
-    if facts.other_version is not None:  # without a Backup resource, only the check finds the version
-        return failed(facts, Step.VERIFY, facts.other_version.reason, facts.other_version.message)
+    if unfit := facts.other_version or facts.missing_database:  # without a Backup resource, only the check finds these
+        return failed(facts, Step.VERIFY, unfit.reason, unfit.message)
     if facts.unsettled is not None and facts.source is None and facts.work.job is None and not facts.work.noted:
         return in_progress(facts, Step.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2))
     # Clients are still served, so only a Pod that is pending counts, and not the time without one.

@@ -37,6 +37,8 @@ def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
 
 def unknown_outcome_message(facts: RestoreFacts) -> str:
     """Return the sentence that applies when a logical restore ended without reporting how far it got."""
+    if facts.mode is Mode.UNDO:
+        return "An undo is applied completely or not at all, and it is safe to run it again."
     return (
         f"Data is switched in one step at the end, so {facts.target_name} holds either all of the backup or "
         "none of it: check which. The restore is not repeated."
@@ -103,6 +105,9 @@ def complete(facts: RestoreFacts) -> RestorePlan:
     message = f"Restored into {facts.target_name} and verified: the {compared} of all tables match the backup."
     if facts.sqlite is not None and facts.sqlite.shipped:
         message = f"Restored into {facts.target_name} and checked; status.recovered.time shows the point reached."
+    if facts.mode.is_live:
+        result = facts.work.result
+        message = " ".join((result.message, *result.warnings)) if result else "The Job succeeded; its result is lost."
     if facts.mode is Mode.RECOVER:
         message = (
             f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "

@@ -183,7 +183,7 @@ LOOKS = st.lists(st.booleans(), max_size=3)
 
 @settings(max_examples=500)
 @given(
-    st.sampled_from(list(Mode)),
+    st.sampled_from([mode for mode in Mode if not mode.is_live]),
     st.integers(0, 14),
     st.lists(st.tuples(st.sampled_from(GOOD + BAD), LOOKS), max_size=8),
 )

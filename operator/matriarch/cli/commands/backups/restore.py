@@ -52,6 +52,15 @@ def restore(
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     database: Databases = None,
+    table: Annotated[
+        list[str] | None, typer.Option("--table", help="Put only this table beside the live ones. Can be repeated.")
+    ] = None,
+    into_schema: Annotated[
+        str | None, typer.Option("--into-schema", help="New schema for --table. On SQLite, a prefix of the name.")
+    ] = None,
+    folder: Annotated[
+        Path | None, typer.Option("--folder", help="Directory with space for the whole backup, for --table.")
+    ] = None,
     in_place: Annotated[bool, typer.Option("--in-place", help="Replace the existing data.")] = False,
     skip_safety_backup: Annotated[
         bool,
@@ -122,6 +131,8 @@ def restore(
 
     In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
     with --to for a logical or SQLite backup, or --to-directory for a physical one.
+
+    With --table and --into-schema, tables of any backup are copied into the running database of NAME or --to.
     """
     as_json, rate = wants_json(output), parse_rate(max_rate)
     modes.refuse_url_as_name(name, "--to")
@@ -132,6 +143,19 @@ def restore(
     to_sqlite = store is not None and modes.is_sqlite(to)
     if to_sqlite:
         modes.refuse(context, modes.RESTORE_SQLITE)
+    if database and not all(database):
+        usage("--database needs a name.")
+    if database and len(database) > 1 and (table or store is None):
+        usage("With NAME or --table, --database can be given only once.")
+    only_database = database[0] if database else None
+    if table or into_schema is not None:
+        if not table or not into_schema:
+            usage("Specify both --table T and --into-schema S.")
+        modes.refuse(context, modes.RESTORE_TABLES)
+        wal_archive = wal_archive or modes.given(context, "target")
+        source = source or ("latest" if store is None else None)
+    elif folder is not None and store is not None:
+        usage("--folder requires --table.")
     if accept_data_loss and (name is None or not in_place):
         usage("--accept-data-loss requires the NAME of a lost shard, and --in-place.")
     if reuse is not None and to_directory is None:
@@ -169,6 +193,27 @@ def restore(
             )
             return
         assert to is not None
+        if table and into_schema:
+            from matriarch.cli.standalone.backups import tables
+
+            tables.restore(
+                store,
+                backup_id,
+                to,
+                endpoint=endpoint,
+                key_files=key_file or [],
+                names=table,
+                into_schema=into_schema,
+                database=only_database,
+                target=_target(target, points) if wal_archive else None,
+                folder=folder,
+                timeout=timeout,
+                allow_unencrypted=allow_unencrypted,
+                trust_source=trust_source,
+                max_rate=rate,
+                as_json=as_json,
+            )
+            return
         if to_sqlite:
             from matriarch.cli.standalone.backups import sqlite
 
@@ -221,7 +266,7 @@ def restore(
         return
     if name is None or source is None:
         usage("Specify NAME and --from BACKUP for Kubernetes, or --store S and --to URL.")
-    if in_place == (new is not None):
+    if not table and in_place == (new is not None):
         usage("Specify either --as NEW, for a new cluster, or --in-place.")
     modes.refuse(context, modes.RESTORE)
     requested = _target(target, points)
@@ -234,7 +279,8 @@ def restore(
     if application is not None and (not labels or not all(labels) or any("=" not in p for p in application.split(","))):
         usage("--application must be one or more labels, such as app=shop,tier=web.")
     if in_place:
-        confirm(f"Replace all databases of {name}?", yes=yes)
+        what = f"database {only_database}" if only_database else "all databases"
+        confirm(f"Replace {what} of {name}?", yes=yes)
     from matriarch.cli.kubernetes import cluster, restore_source
 
     if source == "latest" and moment is not None:
@@ -248,6 +294,8 @@ def restore(
         skip_safety=skip_safety_backup,
         accept_data_loss=accept_data_loss,
         application=labels,
+        database=only_database,
+        tables={"names": table, "intoSchema": into_schema} if table else None,
         moment=moment,
         max_rate=max_rate,
         wait=wait,

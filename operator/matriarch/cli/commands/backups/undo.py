@@ -14,7 +14,7 @@ from matriarch.cli.terminal import call_or_exit, usage
 
 _WITH_NAME = {
     name: f"--{name.replace('_', '-')} does not apply with NAME. In Kubernetes, a Job uses the cluster's own settings."
-    for name in ("url", "endpoint", "key_file", "folder", "allow_unencrypted")
+    for name in ("url", "store", "endpoint", "key_file", "folder", "allow_unencrypted")
 }
 _WITHOUT_TRANSACTION = {
     name: f"--{name.replace('_', '-')} requires --transaction. List the transactions without it first."
@@ -69,7 +69,7 @@ def undo(
         from matriarch.cli.kubernetes import undo as in_kubernetes
 
         in_kubernetes.undo(
-            name, namespace, store=store, since=start, limit=limit, transaction=transaction, apply=apply,
+            name, namespace, since=start, limit=limit, transaction=transaction, apply=apply,
             skip_conflicts=skip_conflicts, skip_tables=skip_tables, timeout=timeout, as_json=as_json,
         )  # fmt: skip
         return

@@ -1,0 +1,18 @@
+# Put two tables, as they were at a point in time, beside the live ones. The application keeps running.
+# The source is cluster-wal-archive.yaml with schedule-physical.yaml. Without recoveryTarget, any backup works.
+apiVersion: matriarch.dev/v1alpha1
+kind: Restore
+metadata:
+  name: invoices-before-the-mistake
+spec:
+  source:
+    schedule:
+      name: ledger-weekly
+  recoveryTarget:
+    time: "2026-03-01T14:05:00Z"
+  target:
+    cluster: ledger
+  database: app
+  tables:
+    names: [Invoice, billing.payment]
+    intoSchema: restored

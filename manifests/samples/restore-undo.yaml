@@ -1,0 +1,16 @@
+# Preview the undo of one transaction. `matriarch undo ledger` creates such Restores, and also shows the rows.
+apiVersion: matriarch.dev/v1alpha1
+kind: Restore
+metadata:
+  name: preview-48213
+spec:
+  # Any physical backup beside the WAL archive. The Job chooses one from before the transaction.
+  source:
+    schedule:
+      name: ledger-weekly
+  target:
+    cluster: ledger
+  undo:
+    transaction: "48213"
+    # To revert the transaction, add this to a new Restore:
+    # confirm: ledger

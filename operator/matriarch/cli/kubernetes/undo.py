@@ -1,0 +1,132 @@
+"""`matriarch undo NAME`: create a Restore that runs the undo, and fetch its report from the Job's Pod."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import secrets
+from datetime import UTC, datetime
+
+from matriarch.cli import terminal
+from matriarch.cli.kubernetes import cluster as kubernetes
+from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.undo_output import show_transactions, show_undo
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.jsonclass import decode
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.jobs.live_spec import REPORT_PORT, UndoReport
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Forbidden
+from matriarch.repository.records import status
+from matriarch.resources.members import PARENT_LABEL, members
+
+MAX_REPORT_BYTES = 128 << 20
+
+
+def undo(
+    name: str, namespace: str | None, *, since: datetime, limit: int, transaction: int | None, apply: bool,
+    skip_conflicts: bool, skip_tables: tuple[str, ...], timeout: float, as_json: bool,
+) -> None:  # fmt: skip
+    token = secrets.token_hex(32).encode()
+    options: Object = {
+        "limit": limit,
+        "reportTokenSha256": hashlib.sha256(token).hexdigest(),
+        **({"since": since.isoformat()} if transaction is None else {"transaction": str(transaction)}),
+        **({"confirm": name} if apply else {}),
+        **({"skipConflicts": True} if skip_conflicts else {}),
+        **({"skipTables": list(skip_tables)} if skip_tables else {}),
+    }
+    restore: Object = {
+        "apiVersion": kubernetes.API,
+        "kind": "Restore",
+        "metadata": {"name": f"{name}-undo-{datetime.now(UTC):%m%d-%H%M%S}-{secrets.token_hex(2)}"},
+        "spec": {"target": {"cluster": name}, "undo": options},
+    }
+
+    async def work(kube: PodClient, here: str) -> tuple[Object, UndoReport | None]:
+        backup = choose_source(await kubernetes.get_cluster(kube, here, name), await kube.list("Backup", here))
+        restore["metadata"]["namespace"], restore["spec"]["source"] = here, {"backup": {"name": backup}}
+        made = await kubernetes.create_restore(kube, restore)
+        fetch = asyncio.create_task(_fetch_report(kube, here, made["metadata"]["name"], token))
+        try:
+            finished = await kubernetes.wait_for(kube, made, timeout)
+            await asyncio.wait([fetch], timeout=1)
+            return finished, fetch.result() if fetch.done() else None
+        finally:
+            fetch.cancel()
+            await asyncio.gather(fetch, return_exceptions=True)
+
+    finished, report = kubernetes.call(work, namespace, interrupted=kubernetes.cancel_hint(restore))
+    if report is not None and report.result is not None:
+        show_undo(report.result, report.samples, as_json=as_json)
+    elif report is not None and report.listing is not None:
+        show_transactions(report.listing, as_json=as_json)
+    elif kubernetes.is_true(finished, "Failed"):
+        failure = kubernetes.condition(finished, "Failed")
+        terminal.fail(Refused(failure["message"], reason=failure["reason"]))
+    else:
+        terminal.note("warning: this is only a summary; the full report needs a port-forward to the Job's Pod")
+        message = kubernetes.condition(finished, "Complete")["message"]
+        if as_json:
+            terminal.show_json({"summary": message})
+        else:
+            terminal.show(terminal.printable(message))
+
+
+def choose_source(cluster: Object, backups: list[Object]) -> str:
+    """Return the newest physical Backup beside the WAL archive. It locates the store; the Job may use an older one."""
+    name, archive = cluster["metadata"]["name"], status(cluster).get("walArchive", {}).get("store")
+    instead = f"Get the old rows with `matriarch restore {name} --table T --into-schema S`."
+    if members(cluster) or PARENT_LABEL in cluster["metadata"].get("labels", {}):
+        message = "Undo does not support multi-primary or sharded clusters. Restore into a new cluster with --as."
+        raise Refused(message, reason="HasMembers")
+    if cluster["spec"].get("engine") == "sqlite":
+        raise Refused(f"Undo needs PostgreSQL. {instead}", reason="UnsupportedByEngine")
+    if cluster["spec"].get("replica", {}).get("enabled"):
+        raise Refused(f"{name} is a read-only replica cluster. Run the undo on its source.", reason="ReplicaCluster")
+    usable = [
+        backup
+        for backup in backups
+        if (backup["spec"]["cluster"], backup["spec"].get("method")) == (name, "physical")
+        and can_attempt_restore(backup)
+        and status(backup)["store"]["name"] == archive
+        and status(backup).get("systemIdentifier") == status(cluster).get("systemIdentifier")
+    ]
+    if not usable:
+        raise Refused(f"{name} has no WAL archive with a physical Backup. {instead}", reason=Reason.BACKUP_NOT_FOUND)
+    return str(max(usable, key=lambda backup: status(backup)["finishedAt"])["metadata"]["name"])
+
+
+async def _fetch_report(kube: PodClient, namespace: str, restore: str, token: bytes) -> UndoReport | None:
+    """Try each Pod of the Job until one delivers. The caller cancels this when the Restore ends."""
+    while True:
+        try:
+            job = status(await kube.get("Restore", namespace, restore) or {}).get("job")
+            for pod in await kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": job}) if job else ():
+                if status(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
+                    return decode(UndoReport, json.loads(line))
+        except (Forbidden, ValueError) as error:
+            terminal.note(terminal.printable(f"warning: cannot fetch the report: {error}"))
+            return None
+        except MatriarchError:  # the Pod does not listen yet, or was replaced
+            pass
+        await asyncio.sleep(1)
+
+
+async def _read_report(kube: PodClient, pod: Object, token: bytes) -> bytes | None:
+    line = bytearray()
+    async with kube.open_port(pod["metadata"]["namespace"], pod["metadata"]["name"], REPORT_PORT) as stream:
+        await stream.send(token + b"\n")
+        while data := await stream.receive():
+            line += data
+            if len(line) > MAX_REPORT_BYTES:
+                raise ValueError("it is too long; lower --limit")
+            if line.endswith(b"\n"):
+                await stream.send(b"\n")
+                with contextlib.suppress(TimeoutError, MatriarchError):  # closing first could drop the acknowledgment
+                    await asyncio.wait_for(stream.receive(), 1)
+                return bytes(line)
+    return None

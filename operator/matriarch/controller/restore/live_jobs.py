@@ -1,0 +1,128 @@
+"""Create the Job that restores tables or undoes a transaction.
+
+For PostgreSQL it is a drill's Job, with a volume for a temporary server, that can also connect to the primary.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import partial
+
+from matriarch.api.restore import CheckedBackup, Restore, Undo
+from matriarch.common.errors import Refused
+from matriarch.common.units import quantity
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import create_job
+from matriarch.controller.jobs.template import job_template
+from matriarch.controller.restore import credentials, physical
+from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.controller.schedule.drill_job import LOGICAL_ROOM, PHYSICAL_ROOM, WAL
+from matriarch.controller.sqlite import litestream_restore
+from matriarch.jobs.live_spec import UndoTask
+from matriarch.jobs.spec import ServerSpec, TablesTask
+from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.architecture import job_selector
+from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
+from matriarch.resources.jobs.job import JobTemplate
+
+LISTED_BY_DEFAULT = timedelta(hours=1)
+
+
+async def create(
+    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
+) -> None:
+    spec, options = restore.spec, restore.spec.tables or restore.spec.undo
+    assert options is not None
+    assert context.cluster is not None
+    assert source.place is not None
+    task = _undo_task(restore, spec.undo) if spec.undo else await _tables_task(env, restore, context, source)
+    template = job_template(
+        env,
+        context,
+        source.place,
+        replace(task, allow_unencrypted=source.place.key is None),
+        name=name,
+        owner=found,
+        source=source.identity,
+        server=ServerSpec(hosts=(names.write_host(context.name, context.namespace),), user="postgres"),
+        max_rate=spec.max_rate,
+    )
+    if context.is_sqlite:
+        await create_job(env, template)
+        return
+    await credentials.grant(env, found, context.name, context.now)
+    template = replace(
+        template,
+        tls=credentials.secret_of(found, context.name),
+        node_selector={**job_selector(context.cluster), **template.node_selector},
+    )
+    size, storage = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0), options.storage
+    # The data may have grown since the backup, up to the size of the cluster's volume.
+    limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), _volume_bytes(context)) + WAL
+    volume = DrillVolume(
+        size=(storage.size if storage else None) or str(limit),
+        needed=0 if spec.undo and spec.undo.transaction is None else size,
+        storage_class=storage.storage_class_name if storage else None,
+    )
+    await create_job(env, template, partial(_with_temporary_server, volume=volume))
+
+
+def _volume_bytes(context: BackupContext) -> int:
+    return int(quantity(context.cluster.spec.storage.size)) if context.cluster else 0
+
+
+def _with_temporary_server(template: JobTemplate, volume: DrillVolume) -> Object:
+    job = drill_job(template, DrillJobTemplate(timeout=template.deadline, volume=volume))
+    pod = job["spec"]["template"]["spec"]
+    if template.account is not None:  # for progress reports, and the store's cloud identity
+        pod |= {"serviceAccountName": template.account, "automountServiceAccountToken": True}
+    if template.priority_class is not None:
+        pod["priorityClassName"] = template.priority_class
+    return job
+
+
+async def _tables_task(env: Env, restore: Restore, context: BackupContext, source: RestoreSourceState) -> TablesTask:
+    tables, status = restore.spec.tables, restore.status
+    assert tables is not None
+    assert context.cluster is not None
+    assert context.defaults is not None
+    task = TablesTask(
+        backup=status.backup_name or source.backup,
+        names=tuple(tables.names),
+        into_schema=tables.into_schema,
+        restore_id=restore.metadata.uid,
+        folder="/tmp",  # noqa: S108 - an emptyDir private to this Pod
+        manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
+    )
+    if context.is_sqlite:
+        return replace(task, shipped=litestream_restore.verified_target(restore) if source.shipped else None)
+    pods = await physical.read_pods(env, context, context.cluster.status.primary or "", ask=True)
+    return replace(
+        task,
+        folder=FOLDER,
+        database=restore.spec.database or context.defaults.database,
+        moment=physical.recovery_target_of(restore),
+        written=physical.source_wal_of(restore),
+        free_bytes=pods.room,
+    )
+
+
+def _undo_task(restore: Restore, undo: Undo) -> UndoTask:
+    created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")
+    try:
+        since = datetime.fromisoformat(undo.since) if undo.since else created - LISTED_BY_DEFAULT
+    except ValueError as error:
+        raise Refused(f"undo.since is not a valid time: {error}.", reason="BadSpec") from None
+    task = UndoTask(
+        folder=FOLDER,
+        since=since.isoformat(),
+        transaction=int(undo.transaction) if undo.transaction else None,
+        apply=undo.confirm == restore.spec.target.cluster,
+        skip_conflicts=bool(undo.skip_conflicts),
+        skip_tables=tuple(undo.skip_tables or ()),
+        report_token_sha256=undo.report_token_sha256,
+    )
+    return task if undo.limit is None else replace(task, limit=undo.limit)

@@ -1,0 +1,1 @@
+"""Restore tables of a backup beside the live ones."""

@@ -1,0 +1,117 @@
+"""Restores of tables, of one database and of one transaction, on a real API server."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.controller.backup.context import gather
+from matriarch.jobs.result import Result
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Invalid
+from tests.apiserver.backup_world import S3, World, condition, task
+from tests.apiserver.recovery_world import checked, file_of, physical, source
+
+TABLES = {"tables": {"names": ["User"], "intoSchema": "old", "storage": {"size": "5Gi"}}}
+UNDO = {"undo": {"transaction": "771", "confirm": "orders", "skipConflicts": True, "skipTables": ["log"]}}
+ARCHIVE = {"backup": {"stores": [S3], "walArchive": {"enabled": True}}}
+LOGICAL = file_of(2).replace("physical", "sql.gz")
+
+
+async def prepare(world: World, **spec: object) -> None:
+    await source(world, **spec)
+    await world.serve_authority("orders")
+    await physical(world, "base", 1)
+    await physical(world, "dump", 2, method="logical", backupName=LOGICAL)
+
+
+async def start(world: World, name: str, spec: Object, backup: str = "base") -> Object:
+    await world.make("Restore", name, {"source": {"backup": {"name": backup}}, "target": {"cluster": "orders"}, **spec})
+    return await world.look("Restore", name)
+
+
+async def finish(world: World, name: str, purpose: str, result: Result) -> Object:
+    await world.finish((await world.jobs(purpose))[0], result)
+    return await world.look("Restore", name)
+
+
+@pytest.mark.parametrize(
+    ("backup", "file"), [pytest.param("base", file_of(1), marks=pytest.mark.core), ("dump", LOGICAL)]
+)
+async def test_tables_are_restored_while_the_cluster_works(world: World, backup: str, file: str) -> None:
+    await prepare(world)
+    await start(world, "users", TABLES, backup)
+    await finish(world, "users", "verify", checked(file))
+
+    (job,) = await world.jobs("tables")
+    tables = task(job).tables
+    assert (tables.backup, tables.database, tables.names, tables.into_schema) == (file, "shop", ("User",), "old")
+    volumes = {volume["name"]: volume for volume in job["spec"]["template"]["spec"]["volumes"]}
+    certificate = volumes["tls"]["secret"]["secretName"]
+    assert volumes["drill"]["emptyDir"] == {"sizeLimit": "5Gi"}
+    assert await world.kube.get("Secret", world.namespace, certificate) is not None
+    context = await gather(world.namespace, "orders", world.env)
+    assert (context.next_restore, context.has_live_restore) == (None, True)
+
+    done = await finish(world, "users", "tables", Result(ok=True, task="tables", reason="Completed", message="Copied."))
+    assert [step["name"] for step in done["status"]["steps"]] == ["check", "verify", "tables"]
+    assert done["status"]["phase"] == "Complete"
+    assert await world.kube.get("Secret", world.namespace, certificate) is None
+    assert await world.jobs("restore") == []
+
+
+async def test_an_undo_holds_retention_and_yields_to_a_restore_in_place(world: World) -> None:
+    await prepare(world, **ARCHIVE)
+    await start(world, "undo", UNDO)
+    (job,) = await world.jobs("undo")
+    undo = task(job).undo
+    assert (undo.transaction, undo.apply, undo.skip_conflicts, undo.skip_tables) == (771, True, True, ("log",))
+    assert not job["spec"]["suspend"]
+    assert (await gather(world.namespace, "orders", world.env)).choosing == "undo"
+
+    assert (await start(world, "whole", {"inPlace": {"confirm": "orders"}}))["status"]["phase"] == "Running"
+    assert condition(await world.look("Restore", "undo"), "Failed") == ("True", "AnotherRestore")
+
+
+async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
+    await prepare(world, **ARCHIVE)
+    options = {"transaction": "771", "since": "2026-03-01T02:00:00Z", "limit": 3, "reportTokenSha256": "a" * 64}
+    await start(world, "preview", {"undo": options})
+    undo = task((await world.jobs("undo"))[0]).undo
+    assert (undo.apply, undo.limit, undo.report_token_sha256) == (False, 3, "a" * 64)
+
+
+async def test_refusals_start_no_job(world: World) -> None:
+    await prepare(world)
+    role = {"cluster": "orders", "name": "analyst", "preset": "read-only", "schemas": ["old"]}
+    await world.make("DatabaseRole", "analyst", role)
+    await world.cluster("writers", replication={"mode": "multi-primary", "multiPrimary": {"writers": 2}})
+    cases = [
+        (TABLES, "BadSpec"),
+        (UNDO, "ArchiveElsewhere"),
+        ({"database": "shop", "inPlace": {"confirm": "orders/shop"}}, "BadSpec"),
+        ({**TABLES, "target": {"cluster": "writers"}}, "HasMembers"),
+        ({**TABLES, "target": {"cluster": "absent"}}, "MissingCluster"),
+        ({}, "TargetExists"),  # what an older CRD or controller leaves of `tables` and `undo`
+    ]
+    for number, (spec, reason) in enumerate(cases):
+        assert condition(await start(world, f"case-{number}", spec), "Failed") == ("True", reason), spec
+    with pytest.raises(Invalid):  # and what it leaves of `database`
+        await start(world, "pruned", {"inPlace": {"confirm": "orders/shop"}})
+    assert await world.jobs("verify") == await world.jobs("undo") == []
+
+
+async def test_a_mistyped_database_fails_before_clients_are_disconnected(world: World) -> None:
+    await prepare(world)
+    await start(world, "one", {"database": "shpo", "inPlace": {"confirm": "orders/shpo"}}, "dump")
+    failed = await finish(world, "one", "verify", checked(LOGICAL))
+    assert (failed["status"]["step"], condition(failed, "Failed")) == ("verify", ("True", "BadSpec"))
+
+
+async def test_the_job_loads_only_the_selected_database(world: World) -> None:
+    await prepare(world)
+    await start(world, "one", {"database": "shop", "target": {"cluster": "copy"}}, "dump")
+    await finish(world, "one", "verify", checked(LOGICAL))
+    await world.serve("copy")
+    await world.serve_authority("copy")
+    await world.look("Restore", "one")
+    assert task((await world.jobs("restore"))[0]).restore.databases == ("shop",)

@@ -1,0 +1,109 @@
+"""Tables from every kind of backup, through the command and the Jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from matriarch.engines.postgresql.dump import large_tables
+from matriarch.jobs.live_spec import UndoTask
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, RecoveryTarget, ServerSpec, TablesTask
+from tests.insights.health.cli import document
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
+from tests.postgres.backup.physbed import physical_backup
+from tests.postgres.drill.drillbed import Archived
+
+TABLES = """
+    SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind IN ('r', 'p') AND c.oid > 16383 AND relpersistence = 'p'
+"""
+
+
+@pytest.mark.parametrize("form", ["plain", "directory", "physical"])
+def test_every_table_of_a_backup_arrives_in_an_empty_database(
+    source: Postgres, target: Postgres, tmp_path: Path, monkeypatch, form: str
+) -> None:
+    monkeypatch.setattr(large_tables, "LEAST", 0)
+    store = tmp_path / "store"
+    if form == "physical":
+        physical_backup(local(store), source, key=None)
+    else:
+        make_backup(local(store), source, key=None, task={"form": form})
+    target.sql("CREATE DATABASE other")
+    names = [name for (name,) in source.sql(TABLES, database="app")]
+    done = document(
+        "restore", "--store", store, "--to", target.url("other"), "--database", "app", "--into-schema", "old",
+        "--folder", tmp_path / "scratch", *(f"--table={name}" for name in names),
+    )  # fmt: skip
+
+    def rows(server: Postgres, database: str, table: str) -> list[object]:
+        async def read() -> list[object]:
+            async with server.server().session(database, name="test") as session:
+                return sorted(row[0] for row in await session.fetch(f"SELECT md5(whole::text) FROM {table} whole"))
+
+        return in_loop(read())
+
+    assert len(done["tables"]) == len(names) > 5
+    for table in done["tables"]:
+        assert rows(target, "other", table["copy"]) == rows(source, "app", table["source"]), table
+    assert list((tmp_path / "scratch").iterdir()) == []
+
+
+@pytest.fixture
+def archived(place: Path, s3server, tmp_path: Path) -> Iterator[Archived]:
+    settings = ("shared_preload_libraries = timescaledb", "timescaledb.telemetry_level = off")
+    server = Archived(place, s3server, tmp_path / "credentials", tmp_path.name, *settings)
+    yield server
+    server.stop()
+
+
+def run_job(archived: Archived, folder: Path, **payload) -> Result:
+    (folder / "k").write_bytes(KEY.secret)
+    server = ServerSpec(hosts=(str(archived.postgres.folder),), user="postgres", tls=None)
+    spec = JobSpec(
+        task=next(iter(payload)), cluster=CLUSTER, store=archived.spec, keys=("k",), server=server, **payload
+    )
+    return in_loop(Job(JobSpec.from_json(spec.to_json()), str(folder)).run())
+
+
+def test_a_hypertable_as_of_a_time_that_is_not_archived_yet(archived: Archived, tmp_path: Path) -> None:
+    sql = archived.postgres.sql
+    sql("CREATE EXTENSION timescaledb", "CREATE TABLE reading (day date)", "SELECT create_hypertable('reading', 'day')")
+    archived.backup()
+    sql("INSERT INTO reading SELECT date '2026-01-01' + generate_series(1, 30)")
+    task = TablesTask(
+        backup="latest",
+        names=("reading",),
+        into_schema="old",
+        restore_id="test",
+        folder=str(tmp_path / "scratch"),
+        database="postgres",
+        moment=RecoveryTarget(kind="time", value=datetime.now(UTC).isoformat()),
+    )
+    sql("DROP TABLE reading")
+    result = run_job(archived, tmp_path, tables=task)
+    assert result.ok, result.message
+    assert sql("SELECT count(*) FROM ONLY old.reading") == [(30,)]
+
+
+def test_the_undo_job_reports_conflicts_without_values(archived: Archived, tmp_path: Path, caplog) -> None:
+    sql = archived.postgres.sql
+    sql("CREATE TABLE t (id text PRIMARY KEY, v text)", "INSERT INTO t VALUES ('secret1', 'secret'), ('secret2', 'a')")
+    archived.backup()
+    common = {"folder": str(tmp_path / "scratch"), "since": datetime.now(UTC).isoformat()}
+    mistake = sql("UPDATE t SET v = 'secret mistake' RETURNING txid_current()")[0][0]
+    sql("UPDATE t SET v = 'secret edit' WHERE id = 'secret1'")
+
+    listed = run_job(archived, tmp_path, undo=UndoTask(**common))
+    stopped = run_job(archived, tmp_path, undo=UndoTask(**common, transaction=mistake, apply=True))
+    applied = run_job(archived, tmp_path, undo=UndoTask(**common, transaction=mistake, apply=True, skip_conflicts=True))
+
+    assert f"{mistake} at" in listed.message
+    assert (stopped.reason, stopped.retryable, applied.ok) == ("UndoConflicts", False, True), (stopped, applied)
+    assert sql("SELECT v FROM t ORDER BY id") == [("secret edit",), ("a",)]
+    assert "secret" not in listed.to_json() + stopped.to_json() + applied.to_json() + caplog.text
