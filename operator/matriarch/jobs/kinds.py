@@ -12,11 +12,12 @@ from typing import Any, Literal
 
 from matriarch.jobs.comparison_spec import CompareTask
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
-from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, Task, VerifyTask
+from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, TablesTask, Task, VerifyTask
 from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import Retention
@@ -159,6 +160,48 @@ KINDS = (
         label="restore",
         memory="1Gi",  # the engine's 256 MiB, four WAL segments in the archive reader, and PostgreSQL's replay
         reports_progress=True,
+    ),
+    JobKind(
+        task="tables",
+        payload=TablesTask,
+        matches=lambda task: task.shipped is not None,
+        handler="matriarch.engines.sqlite.tables_job:run_tables",
+        entry_point="matriarch.backup.job",
+        label="tables",
+        reports_progress=True,
+        memory="512Mi",
+        sqlite=True,
+        sqlite_volume=True,
+        litestream=True,
+    ),
+    JobKind(
+        task="tables",
+        payload=TablesTask,
+        handler="matriarch.engines.sqlite.tables_job:run_tables",
+        entry_point="matriarch.backup.job",
+        label="tables",
+        reports_progress=True,
+        sqlite=True,
+        sqlite_volume=True,
+    ),
+    JobKind(
+        task="tables",
+        payload=TablesTask,
+        handler="matriarch.engines.postgresql.tables.job_handlers:run_tables",
+        entry_point="matriarch.backup.job",
+        label="tables",
+        reports_progress=True,
+        certificate="superuser",
+    ),
+    JobKind(
+        task="undo",
+        payload=UndoTask,
+        handler="matriarch.engines.postgresql.undo_job:run_undo",
+        entry_point="matriarch.backup.job",
+        label="undo",
+        reports_progress=True,
+        certificate="superuser",
+        starts_suspended=True,
     ),
     JobKind(
         task="predecessor",

@@ -30,7 +30,8 @@ KUBERNETES: dict[str, tuple[tuple[str, ...], Mapping[str, str], set[str]]] = {
         modes.RESTORE,
         WAYS
         | {"name", "source", "new", "in_place", "skip_safety_backup", "application", "yes", "max_rate", "wal_archive"}
-        | {"target", "target_time", "target_lsn", "target_xid", "target_name", "accept_data_loss"},
+        | {"target", "target_time", "target_lsn", "target_xid", "target_name", "accept_data_loss"}
+        | {"table", "into_schema", "database"},
     ),
     "drill": (("nightly",), modes.DRILL, WAYS | {"schedule"}),
 }
