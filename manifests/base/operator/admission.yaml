@@ -119,6 +119,43 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
+  name: matriarch-poolers
+spec:
+  # Agents mark a lost pooler Pod as not ready. Its status could also change its labels and addresses. Kubelets and
+  # network plugins write it too, so this policy applies only to the agents' account, which has the cluster's name.
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [pods/status]
+    objectSelector:
+      matchExpressions:
+        - {key: matriarch.dev/pooler-of, operator: Exists}
+  matchConditions:
+    - name: agent
+      expression: >-
+        request.userInfo.username
+        == 'system:serviceaccount:' + request.namespace + ':' + oldObject.metadata.labels['matriarch.dev/pooler-of']
+  validations:
+    - expression: >-
+        object.metadata.?labels == oldObject.metadata.?labels
+        && object.metadata.?annotations == oldObject.metadata.?annotations
+        && object.status.?podIPs == oldObject.status.?podIPs
+      message: "an instance cannot change the labels, annotations or addresses of a pooler Pod, because they determine where clients are routed"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: matriarch-poolers
+spec:
+  policyName: matriarch-poolers
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
   name: matriarch-keys
 spec:
   # Deleting a namespace deletes its Secrets. A policy that cannot be evaluated must not block that.

@@ -31,7 +31,7 @@ from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.jobs.job import labels
 from matriarch.resources.pod import pod as instance_pod
 from matriarch.resources.pooler import pooler
-from matriarch.resources.rbac import access
+from matriarch.resources.rbac import access, pooler_readiness_access
 from tests.api_manifests import manifest
 
 CHART = PROJECT / "helm/matriarch"
@@ -325,7 +325,8 @@ def test_the_operator_may_watch_and_write_everything_that_a_cluster_is_made_of(
 def _grants() -> list[list[Object]]:
     cluster = DatabaseCluster.model_validate(manifest("DatabaseCluster"))
     blueprint = Blueprint(cluster, fill("orders", cluster.spec), "image")
-    return [o["rules"] for o in access(blueprint, blueprint.instances) if o["kind"] == "Role"]
+    objects = [*access(blueprint, blueprint.instances), *pooler_readiness_access(blueprint, ("pooler",))]
+    return [o["rules"] for o in objects if o["kind"] == "Role"]
 
 
 def test_the_operator_holds_what_it_grants(rights: set[tuple[str, str, str]]) -> None:
@@ -413,6 +414,7 @@ def accounts(kubectl: Kubectl, installed: Path) -> Iterator[str]:
     cluster = DatabaseCluster.model_validate(found)
     blueprint = Blueprint(cluster, fill("orders", cluster.spec), "image")
     made = [o for o in access(blueprint, ("orders-1",)) if o["kind"] != "ServiceAccount"]
+    made += pooler_readiness_access(blueprint, ("pooler",))
     for obj in made:
         obj["metadata"].pop("ownerReferences", None)
     makes = {"apiGroups": ["matriarch.dev"], "resources": ["backups"], "verbs": ["create"]}
@@ -502,6 +504,34 @@ def test_an_agent_leads_clients_of_no_other_service(kubectl: Kubectl, accounts: 
     with pytest.raises(KubectlError, match="moves the slice to another Service"):
         label("endpointslice", "orders-rw", "kubernetes.io/service-name=billing", agent)
     label("endpointslice", "orders-rw", "kubernetes.io/service-name=orders-ro")
+
+
+def test_an_agent_changes_only_the_readiness_of_its_own_poolers(kubectl: Kubectl, accounts: str) -> None:
+    with suppress(KubectlError):
+        kubectl.run("create", "serviceaccount", "default", "-n", accounts)
+    for name in ("pooler", "other"):
+        kubectl.run("run", name, "--image=i", "--labels=matriarch.dev/pooler-of=orders", "-n", accounts)
+    agent = f"--as=system:serviceaccount:{accounts}:orders"
+    # kubectl reads the subresource before it patches it, which the agent does not.
+    kubectl.run("create", "role", "read", "--verb=get", "--resource=pods/status", "-n", accounts)
+    kubectl.run("create", "rolebinding", "read", "--role=read", f"--serviceaccount={accounts}:orders", "-n", accounts)
+
+    def patch(name: str, change: Object, *who: str) -> None:
+        arguments = ("--subresource=status", "--type=merge", "-p", json.dumps(change))
+        kubectl.run("patch", "pod", name, "-n", accounts, *arguments, *who)
+
+    not_ready = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+    patch("pooler", {"status": {"podIP": "192.0.2.1"}})
+    patch("pooler", not_ready, agent)
+    with pytest.raises(KubectlError, match="cannot patch"):
+        patch("other", not_ready, agent)
+    for change in (
+        {"status": {"podIP": "192.0.2.2"}},
+        {"metadata": {"labels": {"app": "billing"}}},
+        {"metadata": {"labels": None}},
+    ):
+        with pytest.raises(KubectlError, match="where clients are routed"):
+            patch("pooler", change, agent)
 
 
 def test_the_only_copy_of_a_key_is_not_deleted_by_mistake(kubectl: Kubectl, accounts: str) -> None:
