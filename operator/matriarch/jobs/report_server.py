@@ -23,7 +23,7 @@ async def report_server(token_sha256: str, port: int) -> AsyncIterator[Callable[
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
-            token = await asyncio.wait_for(reader.readline(), _TOKEN_TIMEOUT)
+            token: bytes = await asyncio.wait_for(reader.readline(), _TOKEN_TIMEOUT)
             if hmac.compare_digest(hashlib.sha256(token.strip()).hexdigest(), token_sha256):
                 await ready.wait()
                 writer.write(bytes(report))
