@@ -115,6 +115,8 @@ async def write_difference(
     if invisible := [name for (name,) in await after.fetch(_INVISIBLE)]:
         warnings.append(f"The WAL omits unlogged and foreign tables, so any changes to {_some(invisible)} remain.")
     await after.execute(f"{_SETUP}; COPY links (file, old, new) FROM {literal(str(footprint.links))}")
+    # An open transaction notices new catalog entries, such as that function, only when it takes a new lock.
+    await snapshots.before.execute("LOCK pg_roles IN ACCESS SHARE MODE")
     tables, rows = [], 0
     for oid in dict.fromkeys(leaf.relation.root for leaf in leaves):
         root, columns = await catalog.read_relation(after, oid), await catalog.read_columns(after, oid)

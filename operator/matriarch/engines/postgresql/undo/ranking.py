@@ -131,7 +131,7 @@ def _rank(
                 xid = wal.full_xid(record.xid)
                 if partial := complete_from is None or xid < complete_from:
                     begun_earlier = min(xid, begun_earlier or xid)
-                if len(largest) == limit and counts.total() < largest[0][0]:
+                if 0 < limit == len(largest) and counts.total() < largest[0][0]:
                     continue
                 listed = _describe(wal, names, record, counts, partial=partial)
                 if listed.rows or listed.drops_files:

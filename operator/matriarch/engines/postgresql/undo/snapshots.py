@@ -178,7 +178,6 @@ async def _launch_with_limits(place: TemporaryServer) -> bool:
 
 def _stuck(fetcher: _WithholdingFetcher) -> Corrupt:
     return Corrupt(
-        f"Replay cannot continue in {fetcher.newest}. Check the archive with `matriarch verify`, and that the program "
-        "matriarch-wal is installed.",
+        f"Replay cannot continue in {fetcher.newest}. Check the archive with `matriarch verify`.",
         reason=Reason.RESTORE_FAILED,
     )

@@ -43,8 +43,6 @@ async def revert(
     """Add the counts and the outcome to `result`. The caller must commit if that is `Applied`, and only then."""
     xid, lock = result.transaction, request.apply
     tracker.step("Comparing", tables_total=len(difference))
-    if await session.fetchval("SHOW synchronous_commit") in ("off", "local"):
-        await session.execute("SET synchronous_commit = on")
     if request.apply:
         await session.execute("SELECT pg_advisory_lock($1)", _UNDO_LOCK)
     if await is_undone(session, xid):
