@@ -64,6 +64,8 @@ async def superuser_session(server: Server, database: str | None = None) -> Asyn
         if (major := session.get_server_version().major) < 17:
             raise Refused(f"Undo needs PostgreSQL 17 or later, not {major}.", reason=Reason.VERSION_UNSUPPORTED)
         settings = restore_parameters(major * 10000) | _SETTINGS
+        if "matriarch_syncwait" in await session.fetchval("SHOW shared_preload_libraries"):
+            del settings["log_min_messages"]  # That library depends on warnings, and rejects a higher level.
         if await session.fetchval("SHOW synchronous_commit") in ("off", "local"):
             settings["synchronous_commit"] = "on"
         await session.execute("; ".join(f"SELECT set_config('{k}', '{v}', false)" for k, v in settings.items()))
