@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget, ServerSpec, TablesTask
-from tests.insights.health.cli import document
+from tests.insights.health.cli import document, matriarch
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import Archived
@@ -52,6 +53,18 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
     for table in done["tables"]:
         assert rows(target, "other", table["copy"]) == rows(source, "app", table["source"]), table
     assert list((tmp_path / "scratch").iterdir()) == []
+
+
+def test_an_owner_restores_a_truncated_table_from_its_own_backup(target: Postgres, tmp_path: Path) -> None:
+    target.sql("CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app", "CREATE ROLE reader")
+    sql, url = partial(target.sql, database="shop", user="app"), target.url("shop", "app")
+    sql('CREATE TABLE "User" AS SELECT generate_series(1, 300000) AS id', 'GRANT SELECT ON "User" TO reader')
+    matriarch("backup", "--url", url, "--store", tmp_path, "--unencrypted")
+    sql('TRUNCATE "User"')
+    command = ("restore", "--store", tmp_path, "--to", url, "--table", "User", "--into-schema", "old")
+    assert document(*command)["warnings"] == []
+    assert "[TargetNotEmpty]" in matriarch(*command, expect=1)
+    assert sql('SELECT count(DISTINCT id) FROM old."User"') == [(300000,)]
 
 
 @pytest.fixture

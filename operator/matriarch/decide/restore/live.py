@@ -29,7 +29,7 @@ def plan_job(facts: RestoreFacts, step: Step) -> RestorePlan:
     if step is Step.TABLES:  # a second Job recognizes the copies of the first
         plan = plan_job_step(facts, step, "table restore", after="The live tables are unchanged.", repeatable=True)
     else:
-        plan = plan_job_step(facts, step, "undo", after="It is safe to run the undo again.", repeatable=False)
+        plan = plan_job_step(facts, step, "undo", after="", repeatable=False)
     if not plan.finished and facts.rival is not None and not facts.rival_gives_way:
         message = f"Stopped, because Restore {facts.rival} is replacing the data of {facts.target_name}."
         return failed(facts, step, "AnotherRestore", message)

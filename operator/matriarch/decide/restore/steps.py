@@ -75,7 +75,7 @@ def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, rep
         return done(facts, step)
     if awaited.state is WaitState.FAILED:
         outcome = after if repeatable or work.result is not None else unknown_outcome_message(facts)
-        return failed(facts, step, awaited.reason, f"{awaited.message} {outcome}")
+        return failed(facts, step, awaited.reason, f"{awaited.message} {outcome}".rstrip())
     if work.suspended:
         return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
     if job.waiting:

@@ -25,6 +25,7 @@ from matriarch.engines.postgresql.load.request import RestoreRequest
 from matriarch.engines.postgresql.load.restore import restore
 from matriarch.engines.postgresql.recovery.plan import await_archived, plan_recovery
 from matriarch.engines.postgresql.server import NoDatabase, Server, Session, read_server_facts, restore_parameters
+from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.engines.postgresql.tables.access import check_schema
 from matriarch.engines.postgresql.tables.catalog import select_tables
 from matriarch.engines.postgresql.tables.transfer import TableTransfer, find_own_copies
@@ -36,6 +37,7 @@ from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.stores.base import Store
 
 _NAME = "matriarch restore"
+_OLDEST_SERVER = 17  # that accepts the settings of a temporary server
 _START_TIMEOUT = 300.0  # seconds for the temporary server to start, without recovery
 _ARCHIVE_TIMEOUT = 60.0  # seconds for the live server to archive its current segment
 _TRANSIENT = ("08", "40", "53", "55", "57", "58")  # SQLSTATE classes
@@ -170,11 +172,12 @@ async def _loaded(
         trust_source=task.trust_source,
         amcheck=False,
     )
-    tracker = source.tracker
+    tracker, major = source.tracker, max(opened.body.origin.major, _OLDEST_SERVER)
+    await asyncio.to_thread(_require_server_programs, major)
     place = make_server_in(source.folder)
     place.overrides |= {"fsync": "off", "full_page_writes": "off"}
     try:
-        await place.create(opened.body.origin.major)
+        await place.create(major)
         async with asyncio.timeout(_START_TIMEOUT):
             await place.start(restored_extensions(opened.details.databases))
         done = await restore(
@@ -187,6 +190,17 @@ async def _loaded(
         yield _RestoredBackup(place.server, done.databases[0], opened.body.name, has_unlogged_rows=is_complete)
     finally:
         await in_thread(lambda: remove_server(place))
+
+
+def _require_server_programs(major: int) -> None:
+    with contextlib.suppress(Refused):
+        if tool_version("postgres", major)[0] >= major:
+            return
+    raise Refused(
+        f"The backup is loaded into a temporary server first. Install the PostgreSQL server {major} or later on this "
+        "machine, or restore the whole backup under a new database name.",
+        reason=Reason.VERSION_UNSUPPORTED,
+    )
 
 
 def _explain(error: Exception) -> MatriarchError:
