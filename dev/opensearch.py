@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from dev import programs
-from dev.host import CACHE, DevError, lock, run, say
+from dev import conda_environment
+from dev.host import DevError, run
 from dev.ports import free_port
 from dev.storeserver import StoreServer
 
@@ -34,20 +34,9 @@ _JVM = "-Xms512m\n-Xmx512m\n-XX:+UseSerialGC\n-XX:TieredStopAtLevel=1\n-javaagen
 
 def install() -> Path:
     """Return the conda environment, after creating it if it is missing."""
-    prefix = CACHE / f"opensearch-{programs.digest(*PACKAGES)}"
-    with lock(CACHE / "opensearch.lock"):
-        if not (prefix / "complete").exists():
-            if shutil.which("micromamba") is None:
-                raise DevError("the tests of SearchIndex get OpenSearch from conda-forge: install micromamba")
-            say("fetching OpenSearch from conda-forge")
-            shutil.rmtree(prefix, ignore_errors=True)
-            places = "--root-prefix", prefix / "packages", "--prefix", prefix / "env"
-            channel = "--channel", "conda-forge", "--override-channels"
-            run("micromamba", "create", "--yes", "--quiet", *places, *channel, *PACKAGES, timeout=600)
-            shutil.rmtree(prefix / "packages")
-            (prefix / "env/libexec/opensearch/plugins").mkdir(exist_ok=True)
-            (prefix / "complete").touch()
-    return prefix / "env"
+    prefix = conda_environment.ensure("opensearch", *PACKAGES)
+    (prefix / "libexec/opensearch/plugins").mkdir(exist_ok=True)
+    return prefix
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Literal, Protocol
@@ -40,6 +41,8 @@ class Options:
     # The libpq connection strings with which each server reaches the other. They default to this process's own.
     source_conninfo: str | None = field(default=None, repr=False)
     target_conninfo: str | None = field(default=None, repr=False)
+    passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # for roles that the import creates
+    owner: str | None = None  # The application's role on the target. Defaults to the owner of the target database.
     max_retained_bytes: int | None = None  # A slot that retains more WAL is dropped.
     target_free_bytes: int | None = None  # SQL cannot report this.
     timeout: float = 60.0  # Seconds to wait for a lock, an open transaction, or replication that makes no progress.

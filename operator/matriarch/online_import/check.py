@@ -1,0 +1,189 @@
+"""List everything that stands in the way of an import, each with its fix. This changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from matriarch.common.errors import Refused
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.logical.properties import create_sql, read_properties
+from matriarch.engines.postgresql.subprocesses import tool_version
+from matriarch.online_import import description, guard
+from matriarch.online_import.catalog import USER_RELATION, names, read_tables, relations, user_object
+from matriarch.online_import.check_contents import about, check_contents
+from matriarch.online_import.check_servers import read_replication_facts, replication_obstacles
+from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options
+from matriarch.online_import.replication import OWNER_CANNOT_APPLY, link_name
+from matriarch.online_import.roles import read_roles, renamed_roles
+from matriarch.online_import.side import Side
+from matriarch.online_import.state import State
+
+OLDEST_SOURCE, OLDEST_TARGET = 13, 15
+
+_SIZE = f"""SELECT coalesce(sum(pg_total_relation_size(c.oid)), 0)::bigint FROM pg_class c
+            WHERE relkind IN ('r', 'm') AND {USER_RELATION}"""
+_OWNS_DATABASE = """
+    SELECT pg_has_role(datdba, 'USAGE') AND has_database_privilege(oid, 'CREATE')
+       AND has_database_privilege(oid, 'TEMP')
+    FROM pg_database WHERE datname = current_database()
+"""
+_EXTENSIONS = "SELECT extname, extversion, extnamespace::regnamespace::text FROM pg_extension ORDER BY 1"
+_INSTALLABLE = """
+    SELECT name, version FROM pg_available_extension_versions JOIN pg_available_extensions USING (name)
+    WHERE version = default_version AND ($1 OR trusted OR NOT superuser)
+"""
+_COLLATIONS = "SELECT collname FROM pg_collation WHERE collnamespace = 'pg_catalog'::regnamespace"
+_USED = "oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND deptype = 'n')"
+
+
+async def check(source: Side, target: Side, options: Options, state: State | None) -> CheckReport:
+    """`state` is that of an earlier copy in the target."""
+    findings, tables, size_bytes = _check_versions(source, target), [], 0
+    if not findings:  # The other checks need the catalogs of these versions.
+        tables, size_bytes = await read_tables(source.session), await source.session.fetchval(_SIZE)
+        findings += await _check_pg_dump(source, target)
+        findings += [] if state else await _check_empty(target, size_bytes, options)
+        findings += await _check_roles(source, target, options)
+        findings += await _check_extensions(source, target)
+        findings += await _check_locale(source, target)
+        findings += await check_contents(source, tables, offline=options.offline)
+        findings += await check_replication(source, target, options, state)
+    return CheckReport(
+        source_version=source.major,
+        target_version=target.major,
+        tables=len(tables),
+        size_bytes=size_bytes,
+        findings=tuple(findings),
+        rollback_available=all(f.reason not in (NO_ROLLBACK, Reason.VERSION_UNSUPPORTED) for f in findings),
+        closing=guard.CLOSING,
+    )
+
+
+def _check_versions(source: Side, target: Side) -> list[Finding]:
+    if source.major >= OLDEST_SOURCE and target.major >= max(source.major, OLDEST_TARGET):
+        return []
+    message = f"Cannot import from PostgreSQL {source.major} into {target.major}."
+    fix = f"The source needs {OLDEST_SOURCE} or newer. The target needs {OLDEST_TARGET}, and at least the source's."
+    return [Finding("obstacle", Reason.VERSION_UNSUPPORTED, message, fix)]
+
+
+async def _check_pg_dump(source: Side, target: Side) -> list[Finding]:
+    try:
+        major, _ = await asyncio.to_thread(tool_version, "pg_dump", target.major)
+    except Refused as error:
+        return [Finding("obstacle", "PgDump", str(error))]
+    message, fix = f"pg_dump {major} cannot read the source.", f"Put pg_dump {target.major} on the PATH."
+    return [Finding("obstacle", "PgDump", message, fix)] if major < source.major else []
+
+
+async def _check_empty(target: Side, size_bytes: int, options: Options) -> list[Finding]:
+    described = await description.describe(target, {})
+    objects = [key.replace(":", "", 1) for key in described if not key.startswith(("schema:", "extension:"))]
+    objects += await description.unsupported_objects(target.session)
+    not_empty = Finding("obstacle", Reason.TARGET_NOT_EMPTY, "The target is not empty", "Use a new database.")
+    found = about(not_empty, objects[:3])
+    needed, free = size_bytes * 5 // 4, options.target_free_bytes
+    message = f"The target needs about {size(needed)} of free space, plus its WAL."
+    if free is None:
+        found.append(Finding("warning", "Space", message, "SQL does not show free space, so this was not checked."))
+    elif free < needed:
+        found.append(Finding("obstacle", "Space", message, f"It has {size(free)}: enlarge its volume."))
+    return found
+
+
+async def _check_roles(source: Side, target: Side, options: Options) -> list[Finding]:
+    found = []
+    for side in (source, target):
+        if not await side.session.fetchval(_OWNS_DATABASE):
+            message = f"The {side.name}'s login does not own the database, so it cannot close it."
+            found.append(Finding("obstacle", "NotOwner", message, f"Connect as {side.owner} or a member of it."))
+    renamed, existing = await renamed_roles(source, target, options.owner), await read_roles(target)
+    found += about(Finding("warning", "OwnerChanges", "The owner changes"), [f"{a} to {b}" for a, b in renamed.items()])
+    roles = [role for role in (await read_roles(source)).values() if role.referenced and role.name not in renamed]
+    fix = "Their functions and views would run as a superuser. Give the target database an ordinary owner instead."
+    found += about(
+        Finding("consent", "OwnerIsSuperuser", "These owners are superusers only on the target", fix),
+        [r.name for r in roles if r.owns and not r.superuser and r.name in existing and existing[r.name].superuser],
+    )
+    triggers = await names(source.session, f"SELECT evtname FROM pg_event_trigger o WHERE {user_object('o')}")
+    if target.superuser:
+        message = "Event triggers are copied, and also run for the DDL of the target's superusers"
+        return found + about(
+            Finding("consent", "EventTriggers", message), [t for t in triggers if not t.startswith("matriarch_")]
+        )
+    found += about(Finding("obstacle", "EventTriggers", "Event triggers need a superuser on the target"), triggers)
+    usable = await names(target.session, "SELECT rolname FROM pg_roles WHERE pg_has_role(oid, 'USAGE')")
+    may_create = await target.session.fetchval("SELECT rolcreaterole FROM pg_roles WHERE rolname = current_user")
+    fix = "Create them and grant it those that own objects, or use a superuser."
+    return found + about(
+        Finding("obstacle", "MissingRoles", "The target's login cannot create or act as these roles", fix),
+        [r.name for r in roles if (r.owns and r.name not in usable if r.name in existing else not may_create)],
+    )
+
+
+async def _check_extensions(source: Side, target: Side) -> list[Finding]:
+    installed = await target.session.fetch(_EXTENSIONS)
+    versions = {row[0]: row[1] for row in (*await target.session.fetch(_INSTALLABLE, target.superuser), *installed)}
+    schemas = {name: schema for name, _, schema in installed}
+    needed = await source.session.fetch(_EXTENSIONS)
+    fix = "Install them on the target, or drop them on the source."
+    return [
+        *about(
+            Finding("obstacle", "MissingExtension", "The target cannot create these extensions", fix),
+            [name for name, _, _ in needed if name not in versions],
+        ),
+        *about(
+            Finding(
+                "obstacle", "ExtensionSchema", "The target has these extensions in another schema", "Drop them there."
+            ),
+            [name for name, _, schema in needed if schemas.get(name, schema) != schema],
+        ),
+        *about(
+            Finding("warning", "ExtensionVersion", "Extensions change their version"),
+            [f"{name} {old} to {versions[name]}" for name, old, _ in needed if versions.get(name, old) != old],
+        ),
+    ]
+
+
+async def _check_locale(source: Side, target: Side) -> list[Finding]:
+    ours, theirs = [await read_properties(s.session, s.database, version=s.major * 10000) for s in (source, target)]
+    fix = f"To keep it, create the target with: {create_sql(replace(ours, owner=target.owner), target.database)}"
+    old, new = (
+        "/".join(dict.fromkeys(filter(None, (p.locale, p.icu_rules, p.collate, p.ctype)))).replace("utf8", "UTF-8")
+        for p in (ours, theirs)
+    )
+    found = []
+    if ours.encoding != theirs.encoding:
+        message = f"The encoding would change from {ours.encoding} to {theirs.encoding}."
+        found.append(Finding("obstacle", "Encoding", message, fix))
+    elif old != new:
+        message = f"The default collation changes from {old} to {new}, so text may sort differently."
+        found.append(Finding("consent", "DefaultCollation", message, fix))
+    used = await names(source.session, f"{_COLLATIONS} AND {_USED}")
+    fix = "Install those locales there, and run pg_import_system_collations('pg_catalog')."
+    missing = sorted(set(used).difference(await names(target.session, _COLLATIONS)))
+    return found + about(Finding("obstacle", "MissingCollation", "The target lacks these collations", fix), missing)
+
+
+async def check_replication(source: Side, target: Side, options: Options, state: State | None) -> list[Finding]:
+    if options.offline:
+        return [Finding("warning", NO_ROLLBACK, "An offline import has no rollback.")]
+    own_slot = link_name(state, "source") if state else "-"
+    ours = await read_replication_facts(source, options.source_conninfo, own_slot)
+    theirs = await read_replication_facts(target, options.target_conninfo, own_slot)
+    found = [replace(f, fix=f"{f.fix} Or use --offline.") for f in replication_obstacles(ours, theirs)]
+    back = list(replication_obstacles(theirs, ours))
+    message = "Forced row security or revoked privileges require a superuser to apply the changes of"
+    restricted = await relations(source.session, OWNER_CANNOT_APPLY)
+    found += about(Finding("warning" if target.superuser else "obstacle", "AppliedAsSuperuser", message), restricted)
+    back += [] if source.superuser else about(Finding("obstacle", "AppliedAsSuperuser", message), restricted)
+    if not options.rollback:
+        back = [Finding("warning", NO_ROLLBACK, "It is switched off.")]
+    found += [Finding("warning", NO_ROLLBACK, f"A rollback will not be possible. {f.message}", f.fix) for f in back]
+    for facts in (ours,) if back else (ours, theirs):
+        if not facts.wal_capped and options.max_retained_bytes is None:
+            message = f"If replication stops, the import's slot can fill the {facts.name}'s disk with WAL."
+            found.append(Finding("warning", "UncappedWal", message, "Set max_slot_wal_keep_size there."))
+    return found

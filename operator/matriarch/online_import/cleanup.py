@@ -1,0 +1,41 @@
+"""End an import. The live side keeps no trace of it, and the abandoned side keeps only what holds it closed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from matriarch.online_import import guard
+from matriarch.online_import.catalog import read_tables
+from matriarch.online_import.replication import drop_publication, drop_subscription, link_name
+from matriarch.online_import.side import Side
+from matriarch.online_import.state import State, write_state
+
+_IDENTITIES = {"d": "DEFAULT", "n": "NOTHING", "f": "FULL"}
+
+
+async def clean_up(sides: Sequence[Side], state: State, timeout: float) -> None:
+    """Clean the sides that still have the import's schema. `state` has its final phase, and the target comes first."""
+    for side in sides:
+        await write_state(side, state)
+    for side in sides:
+        await drop_subscription(side, link_name(state, "source" if side.name == "target" else "target"))
+    for side in sides:
+        await drop_publication(side, state)
+    for side in sides:
+        if side.name == state.live:
+            await guard.reopen(side, read_only=side.name == "source" and state.source_read_only)
+        await _restore_replica_identities(side, state, timeout)
+    for side in sides:
+        if side.name == state.live:
+            await guard.remove(side, timeout)
+            await side.session.execute("DROP SCHEMA matriarch_import CASCADE")
+
+
+async def _restore_replica_identities(side: Side, state: State, timeout: float) -> None:
+    rows = await side.session.fetch("SELECT schemaname, tablename FROM pg_publication_tables")
+    published = set(map(tuple, rows))  # Another publication's tables need their identity.
+    for table in await read_tables(side.session):
+        original = state.replica_identities.get(table.identifier, table.replica_identity)
+        if original != table.replica_identity and (table.schema, table.name) not in published:
+            statement = f"ALTER TABLE ONLY {table.identifier} REPLICA IDENTITY {_IDENTITIES.get(original, 'DEFAULT')}"
+            await side.alter_table(table.identifier, statement, timeout)

@@ -1,0 +1,253 @@
+"""Describe a database's schema from its catalogs, and compare two descriptions.
+
+Two major versions can print the same view or expression differently. Such pairs are recorded right after the copy, when
+both are known to come from one dump, and count as equal for as long as neither changes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Mapping
+
+from matriarch.engines.postgresql.server import Session
+from matriarch.online_import.catalog import GUARD, USER_RELATION, USER_SCHEMAS, USER_TABLE, names, user_object
+from matriarch.online_import.side import Side
+from matriarch.postgres.sql import literal
+
+Description = dict[str, str]  # the hash of each object's definition, by kind and name
+
+
+def _role(oid: str) -> str:
+    name = f"CASE {oid} WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid({oid})::text END"
+    return f'coalesce($1::jsonb ->> {name}, {name}) COLLATE "C"'
+
+
+def _grants(acl: str) -> str:
+    # MAINTAIN is part of ALL only since PostgreSQL 17.
+    return (
+        f"array(SELECT DISTINCT concat_ws(' ', {_role('grantee')}, privilege_type, is_grantable) "
+        f"FROM aclexplode(nullif({acl}, '{{}}')) WHERE privilege_type <> 'MAINTAIN' ORDER BY 1)"
+    )
+
+
+def _access(owner: str, acl: str, kind: str) -> str:
+    return f"{_role(owner)}, " + _grants(f'coalesce({acl}, acldefault(({kind})::"char", {owner}))')
+
+
+def _identity(alias: str) -> str:
+    return f"(pg_identify_object({alias}.tableoid, {alias}.oid, 0)).identity"
+
+
+_RELATION = "c.oid::regclass"
+_COLUMN = f"{_RELATION} || '.' || attname"
+_ATTRIBUTES = "relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped"
+_FUNCTIONS = f"pg_proc o WHERE {user_object('o', 'pronamespace')}"
+_NAME = _identity("o")
+
+# By kind: the object's name, its definition, and the rows to read.
+_EXACT = {
+    "relation": (
+        _RELATION,
+        """relkind, relrowsecurity, relforcerowsecurity, CASE relkind WHEN 'r' THEN (relpersistence, relreplident) END,
+           array(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno)""",
+        "relations c",
+    ),
+    "owner or grants of": (
+        _RELATION,
+        _access("relowner", "relacl", "CASE relkind WHEN 'S' THEN 's' ELSE 'r' END"),
+        "relations c",
+    ),
+    "column": (
+        _COLUMN,
+        f"""replace(format_type(atttypid, atttypmod), '"', ''), attnotnull, attgenerated, attcollation::regcollation,
+            CASE WHEN NOT relispartition THEN attidentity END, {_grants("attacl")}""",
+        f"{_ATTRIBUTES} AND relkind <> 'S'",
+    ),
+    "sequence": (
+        _RELATION,
+        "seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, seqcache, seqcycle",
+        "relations c JOIN pg_sequence ON seqrelid = c.oid",
+    ),
+    "owner or grants of function": (_NAME, _access("proowner", "proacl", "'f'"), _FUNCTIONS),
+    "default privileges of": (
+        f"concat_ws(' ', {_role('defaclrole')}, defaclnamespace::regnamespace, defaclobjtype)",
+        _grants("defaclacl"),
+        "pg_default_acl",
+    ),
+}
+_VERSION_DEPENDENT = {
+    "schema": ("nspname", _access("nspowner", "nspacl", "'n'"), f"pg_namespace WHERE oid IN {USER_SCHEMAS}"),
+    "extension": ("extname", "extversion, extnamespace::regnamespace", "pg_extension"),
+    "options of": (_RELATION, "reloptions", "relations c WHERE reloptions IS NOT NULL"),
+    "partitioning of": (
+        _RELATION,
+        "pg_get_partkeydef(c.oid), pg_get_expr(relpartbound, c.oid)",
+        "relations c WHERE relkind = 'p' OR relispartition",
+    ),
+    "default of": (
+        _COLUMN,
+        "pg_get_expr(adbin, adrelid)",
+        f"{_ATTRIBUTES} JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)",
+    ),
+    "constraint": (
+        _NAME,
+        "pg_get_constraintdef(o.oid)",
+        "relations c JOIN pg_constraint o ON conrelid = c.oid AND contype NOT IN ('n', 't') AND conparentid = 0",
+    ),
+    "index": (
+        "indexrelid::regclass",
+        "pg_get_indexdef(indexrelid), indisreplident",
+        "relations c JOIN pg_index ON indrelid = c.oid AND indisvalid",
+    ),
+    "trigger": (
+        _NAME,
+        "pg_get_triggerdef(o.oid), tgenabled",
+        f"""relations c JOIN pg_trigger o ON tgrelid = c.oid AND NOT tgisinternal AND tgparentid = 0
+            AND tgname <> '{GUARD}'""",
+    ),
+    "rule": (_NAME, "pg_get_ruledef(o.oid), ev_enabled", "relations c JOIN pg_rewrite o ON ev_class = c.oid"),
+    "policy": (
+        _NAME,
+        f"""polcmd, polpermissive, pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
+            array(SELECT {_role("r")} FROM unnest(polroles) r ORDER BY 1)""",
+        "relations c JOIN pg_policy o ON polrelid = c.oid",
+    ),
+    "function": (
+        _NAME,
+        """CASE prokind WHEN 'a' THEN (SELECT (aggtransfn, aggfinalfn, agginitval)::text FROM pg_aggregate
+                                       WHERE aggfnoid = o.oid) ELSE pg_get_functiondef(o.oid) END""",
+        _FUNCTIONS,
+    ),
+    "type": (
+        _NAME,
+        f"""typtype, format_type(typbasetype, typtypmod), typnotnull, pg_get_expr(typdefaultbin, 0),
+            array(SELECT enumlabel FROM pg_enum WHERE enumtypid = o.oid ORDER BY enumsortorder),
+            array(SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contypid = o.oid AND contype <> 'n'
+                  ORDER BY conname), {_access("typowner", "typacl", "'T'")}""",
+        f"pg_type o WHERE {user_object('o', 'typnamespace')}",
+    ),
+    "statistics": (_NAME, "pg_get_statisticsobjdef(o.oid)", "relations c JOIN pg_statistic_ext o ON stxrelid = c.oid"),
+    "operator": (_NAME, "oprcode", f"pg_operator o WHERE {user_object('o', 'oprnamespace')}"),
+    "cast": (_NAME, "castfunc::regprocedure, castcontext", f"pg_cast o WHERE {user_object('o')}"),
+    "collation": (
+        _NAME,
+        "to_jsonb(o) - '{oid,collnamespace,collowner,collversion}'::text[]",
+        f"pg_collation o WHERE {user_object('o', 'collnamespace')}",
+    ),
+    "text search dictionary": (_NAME, "dictinitoption", f"pg_ts_dict o WHERE {user_object('o')}"),
+    "text search configuration": (
+        _NAME,
+        """array(SELECT (maptokentype, mapdict::regdictionary) FROM pg_ts_config_map WHERE mapcfg = o.oid
+                 ORDER BY maptokentype, mapseqno)""",
+        f"pg_ts_config o WHERE {user_object('o')}",
+    ),
+    "event trigger": (
+        _NAME,
+        "evtevent, evtfoid::regproc, evtenabled, evttags",
+        f"pg_event_trigger o WHERE {user_object('o')}",
+    ),
+}
+_DESCRIBE = f"""
+    WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {USER_RELATION}
+                       AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
+""" + " UNION ALL ".join(
+    f"""SELECT '{kind}', ({name})::text COLLATE "C", hashtextextended(ROW({definition})::text COLLATE "C", 0)::text
+        FROM {rows}"""
+    for kind, (name, definition, rows) in (_EXACT | _VERSION_DEPENDENT).items()
+)
+
+# These catalogs are described above, belong to an object of another catalog, or are deliberately not copied.
+_KNOWN_CATALOGS = """{pg_class,pg_attrdef,pg_constraint,pg_trigger,pg_rewrite,pg_policy,pg_proc,pg_type,pg_enum,
+    pg_namespace,pg_extension,pg_statistic_ext,pg_operator,pg_cast,pg_collation,pg_ts_dict,pg_ts_config,pg_default_acl,
+    pg_event_trigger,pg_amop,pg_amproc,pg_user_mapping,pg_publication,pg_publication_rel,pg_publication_namespace}"""
+_CATALOGS = """
+    SELECT relname FROM pg_class c WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
+    AND NOT relisshared AND has_table_privilege(oid, 'SELECT')
+"""
+_EXTENSION_TABLES = """
+    SELECT c.oid::regclass::text, coalesce(extcondition[array_position(extconfig, c.oid)], '')
+    FROM pg_extension e JOIN pg_depend ON (refclassid, refobjid, deptype) = (e.tableoid, e.oid, 'e')
+    JOIN pg_class c ON (classid, objid) = (c.tableoid, c.oid) WHERE relkind = 'r' AND pg_relation_size(c.oid) > 0
+"""
+# A table rewrite, a lifted guard or a changed publication can alter rows without replicating them.
+_TABLE_VERSIONS = f"""
+    WITH tables AS (SELECT c.oid FROM pg_class c WHERE {USER_TABLE})
+    SELECT (count(*), sum(version::text::bigint))::text FROM (
+        SELECT xmin FROM pg_attribute WHERE attnum > 0 AND attrelid IN (TABLE tables)
+        UNION ALL SELECT xmin FROM pg_trigger WHERE tgname = '{GUARD}'
+        UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) rows (version)
+"""
+_PLAIN_NAME = re.compile(r'"([a-z_][a-z0-9_]*)"')
+
+
+async def describe(side: Side, renamed_roles: Mapping[str, str]) -> Description:
+    async with side.session.transaction():
+        await side.session.execute("SET LOCAL quote_all_identifiers = on")  # Each version has other keywords.
+        rows = await side.session.fetch(_DESCRIBE, json.dumps(renamed_roles if side.name == "source" else {}))
+    return {f"{kind}: " + _PLAIN_NAME.sub(r"\1", name): value for kind, name, value in rows if name}
+
+
+def digest(description: Description) -> str:
+    return hashlib.sha256(json.dumps(description, sort_keys=True).encode()).hexdigest()
+
+
+def equivalents(source: Description, target: Description) -> dict[str, list[str | None]]:
+    """Return the differences that a fresh copy may have: other spellings, and the target's own extensions."""
+    return {
+        key: [source.get(key), value]
+        for key, value in target.items()
+        if source.get(key) != value
+        and key.partition(":")[0] in (_VERSION_DEPENDENT if key in source else ("schema", "extension"))
+    }
+
+
+def differences(source: Description, target: Description, equivalent: Mapping[str, list[str | None]]) -> list[str]:
+    found = []
+    for key in sorted(source.keys() | target.keys()):
+        pair = [source.get(key), target.get(key)]
+        if pair[0] != pair[1] and pair != equivalent.get(key):
+            how = "differs" if all(pair) else f"only on the {'source' if key in source else 'target'}"
+            found.append(f"{key.replace(':', '', 1)}: {how}")
+    return found
+
+
+async def unsupported_objects(session: Session) -> list[str]:
+    """Name a few objects of each kind that the import does not handle, such as large objects and foreign servers."""
+    catalogs = await names(
+        session,
+        f"""{_CATALOGS} AND relname <> ALL ('{_KNOWN_CATALOGS}')
+            AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'oid')""",
+    )
+    queries = [
+        "SELECT 'large object ' || oid FROM pg_largeobject_metadata"
+        if catalog == "pg_largeobject_metadata"
+        else f"SELECT pg_describe_object(tableoid, oid, 0) FROM {catalog} o WHERE {user_object('o')}"
+        for catalog in catalogs
+    ]
+    queries.append("SELECT 'security label on ' || pg_describe_object(classoid, objoid, objsubid) FROM pg_seclabel")
+    return await names(session, " UNION ALL ".join(f"({query} LIMIT 3)" for query in queries))
+
+
+async def extension_rows(session: Session) -> list[str]:
+    """Return the extensions' tables that have rows, other than those that the extension declares as its own."""
+    found = []
+    for table, condition in await session.fetch(_EXTENSION_TABLES):
+        readable = await session.fetchval(f"SELECT has_table_privilege({literal(table)}, 'SELECT')")
+        if not readable or await session.fetchval(f"SELECT EXISTS (SELECT FROM {table} {condition})"):
+            found.append(table)
+    return found
+
+
+async def catalog_version(session: Session) -> str:
+    """Return a value that changes with any DDL. It is much cheaper than a description."""
+    skipped = "^pg_(statistic$|statistic_ext_data|largeobject$|depend|description|subscription)"
+    catalogs = await names(session, f"{_CATALOGS} AND relname !~ '{skipped}'")
+    rows = " UNION ALL ".join(f"SELECT xmin FROM {catalog}" for catalog in catalogs)
+    return str(await session.fetchval(f"SELECT (count(*), sum(v::text::bigint))::text FROM ({rows}) rows (v)"))
+
+
+async def table_versions(session: Session) -> str:
+    """Return a value that changes with the DDL that invalidates a comparison of the rows."""
+    return str(await session.fetchval(_TABLE_VERSIONS))

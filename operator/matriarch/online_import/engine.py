@@ -1,0 +1,357 @@
+"""The operations of an online import. Each one connects, reads the stored state, and can be repeated after a kill.
+
+They raise Unavailable if another attempt may succeed, and Refused if the user has to act.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.databases import format_names
+from matriarch.engines.postgresql.server import NoDatabase, Server
+from matriarch.online_import import guard, initial_copy
+from matriarch.online_import.check import check, check_replication
+from matriarch.online_import.cleanup import clean_up
+from matriarch.online_import.model import (
+    BUSY,
+    CONSENT_REQUIRED,
+    NO_ROLLBACK,
+    OBSTACLES,
+    WRONG_PHASE,
+    CheckReport,
+    Finding,
+    ImportStatus,
+    Options,
+    Phase,
+    Router,
+    SideName,
+    Verification,
+)
+from matriarch.online_import.replication import ReplicationLink, drop_slots, link_name, slot_usage
+from matriarch.online_import.roles import renamed_roles
+from matriarch.online_import.side import DRIVER_ERRORS, Side, connect, explain
+from matriarch.online_import.state import ENDED, ImportRun, State, create_state, paired_state, read_state, write_state
+from matriarch.online_import.status import read_status
+from matriarch.online_import.switch import settle, switch
+from matriarch.online_import.verify import compare_schemas, timeline, verify
+
+_SIDES: tuple[SideName, ...] = ("target", "source")
+_NEXT_STEP = {
+    Phase.NOT_STARTED: "Run `start` first.",
+    Phase.COPYING: "Run `start` to complete the copy.",
+    Phase.CUT_OVER: "The target has the newest writes: use `finish` to stay there, or `rollback` to return.",
+    Phase.ROLLED_BACK: "Run `finish`. After that, `start` can begin again.",
+    Phase.FINISHED: "It has ended.",
+    Phase.CANCELLED: "Run `start` to begin again.",
+}
+
+
+def _wrong_phase(action: str, phase: Phase) -> Refused:
+    advice = _NEXT_STEP.get(phase, "Run `cutover` first, or `cancel`.")
+    return Refused(f"Cannot {action} an import in the phase {phase}. {advice}", reason=WRONG_PHASE)
+
+
+def _refuse_consent(text: str) -> None:
+    raise Refused(text, reason=CONSENT_REQUIRED)
+
+
+class Importer:
+    """`confirm` receives what is about to happen. It returns to give consent, and raises otherwise."""
+
+    def __init__(
+        self,
+        source: Server,
+        target: Server,
+        options: Options | None = None,
+        *,
+        tracker: ProgressTracker | None = None,
+        router: Router | None = None,
+        confirm: Callable[[str], None] | None = None,
+    ) -> None:
+        self._servers = {"source": source, "target": target}
+        self._options, self._tracker = options or Options(), tracker or ProgressTracker()
+        self._router, self._confirm = router, confirm or _refuse_consent
+
+    async def check(self) -> CheckReport:
+        async with self._both(lock=False) as (source, target, state):
+            if state and state.live == "target":
+                raise _wrong_phase("check", state.phase)
+            return await check(source, target, self._options_for(state), state)
+
+    async def start(self) -> ImportStatus:
+        """Copy the database, or continue an interrupted copy. Return once the target follows."""
+        watcher = asyncio.create_task(self._watch_wal_cap())
+        try:
+            async with self._both() as (source, target, state):
+                return await self._start(source, target, state)
+        finally:
+            watcher.cancel()
+            await asyncio.wait([watcher])
+
+    async def status(self) -> ImportStatus:
+        async with self._both(lock=False) as (source, target, state):
+            return (
+                await read_status(self._run(source, target, state)) if state else ImportStatus(phase=Phase.NOT_STARTED)
+            )
+
+    async def verify(self) -> Verification:
+        async with self._settled("verify", Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER) as run:
+            if run.state.phase == Phase.CUT_OVER and not run.state.rollback:
+                raise Refused("The source does not follow the target, so they cannot be compared.", reason=NO_ROLLBACK)
+            return await verify(run)
+
+    async def cutover(self) -> ImportStatus:
+        async with self._recovering(), self._settled("cut over", Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER) as run:
+            state = run.state
+            if state.phase != Phase.CUT_OVER:
+                findings = await check_replication(run.source, run.target, run.options, state)
+                no_way_back = [str(finding) for finding in findings if finding.reason == NO_ROLLBACK]
+                if no_way_back and state.rollback and run.options.rollback:
+                    raise Refused(f"{no_way_back[0]} To cut over anyway, pass --no-rollback.", reason=NO_ROLLBACK)
+                outage = ["Writes stop until the database has been copied and compared."] if state.offline else []
+                self._confirm(" ".join(["The source will be closed.", guard.CLOSING, *outage, *no_way_back]))
+                state.rollback = not no_way_back
+                await switch(run)
+            if state.rollback:
+                with contextlib.suppress(Refused):  # The cut-over has happened. The status reports the problem.
+                    await ReplicationLink(run, "target").drain()
+            return await read_status(run)
+
+    async def rollback(self) -> ImportStatus:
+        async with self._recovering(), self._settled("roll back", Phase.CUT_OVER, Phase.ROLLED_BACK) as run:
+            if run.state.phase == Phase.CUT_OVER:
+                if not run.state.rollback:
+                    message = "The source has not received the writes since the cut-over. A rollback would lose them."
+                    raise Refused(message, reason=NO_ROLLBACK)
+                self._confirm(f"The target will be closed, and the source reopened. {guard.CLOSING}")
+                await switch(run)
+            return await read_status(run)
+
+    async def recover(self) -> ImportStatus:
+        """Complete an interrupted cut-over or rollback if it passed its commit point, and undo it otherwise."""
+        async with self._both() as (source, target, state):
+            if state is None:
+                return ImportStatus(phase=Phase.NOT_STARTED)
+            run = self._run(source, target, state)
+            if state.phase not in ENDED and await read_state(source):
+                await settle(run)
+            return await read_status(run)
+
+    async def finish(self) -> ImportStatus:
+        return await self._end(Phase.FINISHED)
+
+    async def cancel(self) -> ImportStatus:
+        return await self._end(Phase.CANCELLED)
+
+    async def enforce_wal_cap(self) -> bool:
+        """Drop a slot that retains more WAL than the cap, and return whether one was. Skip an unreachable side."""
+        cap, dropped = self._options.max_retained_bytes, False
+        if cap is None:
+            return False
+        for name in _SIDES:
+            with contextlib.suppress(Unavailable, NoDatabase):
+                async with self._one(name) as side:
+                    state = await read_state(side)
+                    slot = await slot_usage(side, link_name(state, name)) if state else None
+                    if state and slot and slot.retained_bytes > cap:
+                        await drop_slots(side, state)
+                        dropped = True
+        return dropped
+
+    async def _watch_wal_cap(self) -> None:
+        while True:
+            await asyncio.sleep(5)
+            with contextlib.suppress(MatriarchError):  # The copy meets the same error, and reports it.
+                await self.enforce_wal_cap()
+
+    async def _start(self, source: Side, target: Side, state: State | None) -> ImportStatus:
+        if state and (state.live == "target" or state.phase == Phase.ROLLED_BACK):
+            raise _wrong_phase("start", state.phase)
+        if state is None or state.phase in ENDED or not await read_state(source):
+            run = await self._begin(source, target, state)
+            await initial_copy.copy_from_start(run)
+        else:
+            await settle(run := self._run(source, target, state))
+            if state.phase != Phase.COPYING:
+                if not (problem := await _reason_to_copy_again(run)):
+                    return await read_status(run)
+                self._confirm(f"{problem} The copy in the target will be dropped and made again.")
+            if state.phase != Phase.COPYING or not await initial_copy.can_resume(run):
+                await self._require_check(source, target, state)
+                state.phase = Phase.COPYING
+                await initial_copy.copy_from_start(run)
+        await initial_copy.complete_copy(run)
+        run.state.phase = Phase.COPIED if run.state.offline else Phase.FOLLOWING
+        run.state.timeline = await timeline(target)
+        await run.save()
+        if not run.state.offline:
+            self._tracker.step("catch up")
+            await ReplicationLink(run, "source").drain()
+        return await read_status(run)
+
+    async def _begin(self, source: Side, target: Side, earlier: State | None) -> ImportRun:
+        if earlier and await read_state(source):
+            raise Refused("The last import is not cleaned up. Run `cancel` again.", reason=WRONG_PHASE)
+        report = await self._require_check(source, target, earlier)
+        state = State(
+            id=secrets.token_hex(6),
+            source_identity=source.identity,
+            offline=self._options_for(earlier).offline,
+            rollback=report.rollback_available,
+            source_read_only=await source.has_setting("default_transaction_read_only=(on|t|y|1)"),
+            renamed_roles=await renamed_roles(source, target, self._options.owner),
+            created_roles=earlier.created_roles if earlier else [],
+        )
+        if earlier:
+            if earlier.schema_digest:
+                self._confirm("The target has the copy of an earlier import, which will be dropped.")
+            await ReplicationLink(self._run(source, target, earlier), "source").drop()
+        await (write_state if earlier else create_state)(target, state)
+        await guard.end_sessions(target)
+        await create_state(source, state)
+        return self._run(source, target, state)
+
+    async def _require_check(self, source: Side, target: Side, state: State | None) -> CheckReport:
+        self._tracker.step("check")
+        report = await check(source, target, self._options_for(state), state)
+        if report.obstacles:
+            raise Refused(f"The import cannot start. {' '.join(map(str, report.obstacles))}", reason=OBSTACLES)
+        self._tracker.warnings[:] = [str(finding) for finding in report.findings if finding.severity == "warning"]
+        if consents := [str(finding) for finding in report.findings if finding.severity == "consent"]:
+            self._confirm(" ".join(consents))
+        return report
+
+    async def _end(self, phase: Phase) -> ImportStatus:
+        async with contextlib.AsyncExitStack() as stack:
+            sides, errors = {}, {}
+            for name in _SIDES:
+                try:
+                    sides[name] = await stack.enter_async_context(self._one(name))
+                except (Unavailable, NoDatabase) as error:
+                    errors[name] = error
+            if not errors:
+                await _require_distinct(*sides.values())
+            for side in sides.values():
+                await side.lock()
+            states = {name: state for name, side in sides.items() if (state := await read_state(side))}
+            if not errors and "target" in states:
+                paired_state(states.get("source"), states["target"], sides["source"].identity)
+            if (state := states.get("target") or states.get("source")) is None:
+                if errors or phase == Phase.FINISHED:
+                    raise next(iter(errors.values()), _wrong_phase("finish", Phase.NOT_STARTED))
+                return ImportStatus(phase=Phase.NOT_STARTED)
+            if len(states) == 2 and state.phase not in ENDED:
+                await settle(self._run(sides["source"], sides["target"], state))
+            if (
+                "target" not in states
+                and phase == Phase.CANCELLED != state.phase
+                and await guard.is_closed(sides["source"])
+            ):
+                raise Refused(
+                    "The source is closed, and the import's target, which may have newer writes, was not found. If it "
+                    "is lost for good, reopen the source by hand as the manual describes.",
+                    reason=WRONG_PHASE,
+                )
+            _require_can_end(state, phase)
+            if phase == Phase.FINISHED != state.phase and state.live in errors:
+                raise errors[state.live]  # Keep the way back while the side in use is unreachable.
+            problems = [
+                Finding("obstacle", "LeftBehind", f"The {name} was not cleaned up: {error}", "Run this command again.")
+                for name, error in errors.items()
+            ]
+            if state.phase not in ENDED:
+                text = f"Replication ends for good. The {state.live} stays in use, and the other side stays closed."
+                self._confirm(text if len(states) == 2 else f"Only the {next(iter(states))} was found. {text}")
+                state.phase = phase
+            await clean_up([sides[name] for name in states], state, self._options.timeout)
+            return ImportStatus(phase=state.phase, writable=state.live, problems=tuple(problems))
+
+    def _options_for(self, state: State | None) -> Options:
+        return replace(self._options, offline=state.offline) if state and state.phase not in ENDED else self._options
+
+    def _run(self, source: Side, target: Side, state: State) -> ImportRun:
+        return ImportRun(source, target, state, self._options_for(state), self._tracker, self._router)
+
+    @asynccontextmanager
+    async def _one(self, name: SideName) -> AsyncIterator[Side]:
+        try:
+            side = await connect(name, self._servers[name])
+            try:
+                if side.standby:
+                    raise Unavailable(f"The {name} is a standby. Connect to the primary.", reason=Reason.SOURCE_CHANGED)
+                yield side
+            finally:
+                side.session.terminate()
+        except DRIVER_ERRORS as error:
+            raise explain(error) from error
+
+    @asynccontextmanager
+    async def _both(self, *, lock: bool = True) -> AsyncIterator[tuple[Side, Side, State | None]]:
+        async with self._one("source") as source, self._one("target") as target:
+            await _require_distinct(source, target)
+            if lock:
+                await target.lock()
+                await source.lock()
+            yield source, target, paired_state(await read_state(source), await read_state(target), source.identity)
+
+    @asynccontextmanager
+    async def _settled(self, action: str, *phases: Phase) -> AsyncIterator[ImportRun]:
+        async with self._both() as (source, target, state):
+            if state is None or state.phase in (*ENDED, Phase.COPYING):
+                raise _wrong_phase(action, state.phase if state else Phase.NOT_STARTED)
+            if not await read_state(source):
+                raise Refused("The import was removed from the source. Run `cancel` or `finish`.", reason=WRONG_PHASE)
+            await settle(run := self._run(source, target, state))
+            if state.phase not in phases:
+                raise _wrong_phase(action, state.phase)
+            yield run
+
+    @asynccontextmanager
+    async def _recovering(self) -> AsyncIterator[None]:
+        """After a failure, settle through new connections. The old ones may be broken, or unsure of their commit."""
+        try:
+            yield
+        except (Exception, asyncio.CancelledError) as error:
+            if getattr(error, "reason", "") not in (BUSY, WRONG_PHASE, CONSENT_REQUIRED):
+                with contextlib.suppress(MatriarchError):
+                    await self.recover()
+                if self._router:
+                    await self._router.resume()
+            raise
+
+
+def _require_can_end(state: State, phase: Phase) -> None:
+    if phase == Phase.CANCELLED and state.live == "target":
+        raise _wrong_phase("cancel", state.phase)
+    if phase == Phase.FINISHED and state.live == "source" and state.phase not in (Phase.ROLLED_BACK, Phase.FINISHED):
+        raise _wrong_phase("finish", state.phase)
+
+
+async def _require_distinct(one: Side, other: Side) -> None:
+    """Use a lock to tell the databases apart. Addresses have aliases, and clones share their identifiers."""
+    probe = f"SELECT pg_try_advisory_lock({secrets.randbits(62)})"
+    if not (await one.session.fetchval(probe) and await other.session.fetchval(probe)):
+        raise Refused("The source and the target are the same database.", reason=Reason.BAD_SPEC)
+
+
+async def _reason_to_copy_again(run: ImportRun) -> str | None:
+    if run.state.offline:  # The cut-over copies again if necessary.
+        return None
+    link = ReplicationLink(run, "source")
+    if not await slot_usage(run.source, link.name) or not await link.subscription_oid():
+        return "The import's slot or subscription is lost."
+    await link.alter("ENABLE")
+    # A promoted replica may lack changes that the slot has passed. Only a comparison of the rows shows that.
+    trusted = run.state.timeline == await timeline(run.target)
+    if differences := (await (compare_schemas if trusted else verify)(run)).differences:
+        return f"The databases differ: {format_names(list(differences))}."
+    await link.drain()
+    return None

@@ -1,0 +1,211 @@
+"""Copy the schema and the rows as of the slot's snapshot, and start following.
+
+The rows pass through this process, into tables without indexes. The snapshot is lost if the process is killed. The next
+run keeps the finished tables, and leaves the others to PostgreSQL's own table synchronization, which is slower.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
+
+import asyncpg
+
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.databases import format_names
+from matriarch.engines.postgresql.server import Session
+from matriarch.online_import import description, schema
+from matriarch.online_import.catalog import ImportedTable, names, read_tables
+from matriarch.online_import.model import DIFFERS
+from matriarch.online_import.replication import ReplicationLink, create_slot, drop_subscription, slot_lost, slot_usage
+from matriarch.online_import.roles import copy_roles
+from matriarch.online_import.side import together
+from matriarch.online_import.state import ImportRun, write_state
+from matriarch.postgres.sql import literal, quote
+
+BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
+
+_JOBS = 3
+_QUEUED_CHUNKS = 4
+_UNFINISHED = "SELECT name FROM matriarch_import.tables WHERE NOT copied"
+_FREE_SLOTS = "SELECT current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots"
+
+
+async def can_resume(run: ImportRun) -> bool:
+    link, state = ReplicationLink(run, "source"), run.state
+    return bool(
+        await slot_usage(run.source, link.name)
+        and await run.target.session.fetchval("SELECT bool_or(copied AND size > 0) FROM matriarch_import.tables")
+        and state.schema_digest == description.digest(await description.describe(run.source, state.renamed_roles))
+        and (state.sync_slots or await run.source.session.fetchval(_FREE_SLOTS) > 0)
+    )
+
+
+async def copy_from_start(run: ImportRun) -> None:
+    """Discard any earlier copy, and copy the tables and their rows."""
+    source, target, state, link = run.source, run.target, run.state, ReplicationLink(run, "source")
+    run.tracker.step("schema")
+    state.schema_digest = state.verified_at = None
+    await run.save()
+    await link.drop()
+    await schema.empty_target(target)
+    await copy_roles(run)
+    tables = await read_tables(source.session)
+    if not state.offline:
+        await link.publish([])
+        await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
+        await drop_subscription(target, link.name)
+        await _set_replica_identities(run, tables)
+        await link.publish(table.identifier for table in tables)
+    digest = description.digest(await description.describe(source, state.renamed_roles))
+    async with _snapshot(run, link.name) as snapshot:
+        sections = await together(*(schema.dump_section(run, name, snapshot) for name in ("pre-data", "post-data")))
+        async with target.session.transaction():
+            await schema.create_tables(run, *sections)
+            await target.session.executemany(
+                "INSERT INTO matriarch_import.tables VALUES ($1, $2, $3, false)",
+                [(table.identifier, table.size, table.rows) for table in tables],
+            )
+            state.schema_digest, state.copy_started = digest, time.time()
+            await write_state(target, state)
+        run.tracker.step("copy", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
+        pending = iter(tables)
+        await together(*(_copy_tables(run, pending, snapshot) for _ in tables[:_JOBS]))
+
+
+async def complete_copy(run: ImportRun) -> None:
+    """Build the indexes and constraints, and subscribe. Every step can be repeated."""
+    state, link = run.state, ReplicationLink(run, "source")
+    run.tracker.step("indexes")
+    await schema.run_pending(run, "index")
+    await schema.run_pending(run, "identity")
+    if unfinished := await names(run.target.session, _UNFINISHED):
+        await _synchronize(run, link, unfinished)
+    run.tracker.step("constraints")
+    await schema.run_pending(run, "other")
+    ours, theirs = await together(*(description.describe(s, state.renamed_roles) for s in (run.source, run.target)))
+    if description.digest(ours) != state.schema_digest:
+        raise Unavailable(
+            "The source's schema changed during the copy. Hold migrations, and run `start` again.",
+            reason=Reason.SOURCE_CHANGED,
+        )
+    state.equivalent = description.equivalents(ours, theirs)
+    if found := description.differences(ours, theirs, state.equivalent):
+        raise Refused(f"The copy's schema is not the source's: {format_names(found)}.", reason=DIFFERS)
+    run.tracker.step("materialized views")
+    await schema.refresh_views(run)
+    if not state.offline:
+        if not await link.subscription_oid():
+            await link.subscribe()
+        await link.alter("ENABLE")
+
+
+async def _set_replica_identities(run: ImportRun, tables: Sequence[ImportedTable]) -> None:
+    keyless = [table for table in tables if table.needs_identity]
+    run.state.replica_identities = {t.identifier: t.replica_identity for t in keyless} | run.state.replica_identities
+    await run.save()
+    for table in keyless:
+        identity = f"USING INDEX {quote(table.unique_index)}" if table.unique_index else "FULL"
+        statement = f"ALTER TABLE ONLY {table.identifier} REPLICA IDENTITY {identity}"
+        await run.source.alter_table(table.identifier, statement, run.options.timeout)
+
+
+@asynccontextmanager
+async def _snapshot(run: ImportRun, slot: str) -> AsyncIterator[str]:
+    """Create the slot, and yield a snapshot that has exactly the transactions that the slot will not send."""
+    source = run.source
+    async with source.worker(**({} if run.state.offline else {"replication": "database"})) as session:
+        await session.execute(BEGIN_SNAPSHOT)
+        if not run.state.offline:
+            options = "(SNAPSHOT 'use', FAILOVER)" if source.major >= 17 else "USE_SNAPSHOT"
+            await create_slot(run, source, session, f"CREATE_REPLICATION_SLOT {quote(slot)} LOGICAL pgoutput {options}")
+        name = io.BytesIO()  # A replication connection accepts only the simple protocol, which asyncpg uses for COPY.
+        await session.copy_from_query("SELECT pg_export_snapshot()", output=name)
+        yield name.getvalue().decode().strip()
+
+
+async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapshot: str) -> None:
+    async with run.source.worker() as reader, run.target.worker(synchronous_commit="off") as writer:
+        for table in pending:
+            run.tracker.note = str(table)
+            # Check constraints and generated columns run the source's functions, so they run as the table's owner.
+            owner = run.state.renamed_roles.get(table.owner, table.owner)
+            name = literal(table.identifier)
+            await reader.execute(f"{BEGIN_SNAPSHOT}; SET TRANSACTION SNAPSHOT {literal(snapshot)}")
+            await writer.execute(f"""
+                BEGIN; UPDATE matriarch_import.tables SET copied = true WHERE name = {name};
+                TRUNCATE ONLY {table.identifier};
+                SELECT set_config('role', {literal(owner)}, true) FROM pg_class WHERE oid = {name}::regclass
+                AND has_table_privilege(relowner, oid, 'INSERT')
+                AND has_schema_privilege(relowner, relnamespace, 'USAGE')
+            """)
+            try:
+                await _copy_rows(run, reader, writer, table)
+            except asyncpg.PostgresError as error:
+                error.add_note(f"table {table}")
+                raise
+            await together(reader.execute("COMMIT"), writer.execute("COMMIT"))
+            run.tracker.tables_done += 1
+
+
+async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: ImportedTable) -> None:
+    queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
+    form, columns = "binary" if table.binary else "text", table.columns or None
+
+    async def read() -> None:
+        await reader.copy_from_table(
+            table.name, schema_name=table.schema, columns=columns, format=form, output=queue.put
+        )
+        await queue.put(None)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        left = table.size  # Progress counts bytes on disk.
+        while (chunk := await queue.get()) is not None:
+            run.tracker.count(counted := min(len(chunk), left))
+            left -= counted
+            yield chunk
+        run.tracker.count(left)
+
+    await together(
+        read(),
+        writer.copy_to_table(
+            table.name, schema_name=table.schema, columns=columns, format=form, freeze=True, source=chunks()
+        ),
+    )
+
+
+async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequence[str]) -> None:
+    """Let the subscription copy the unfinished tables. It ignores their changes until it has taken its own snapshot."""
+    session = run.target.session
+    tables = set(await names(session, "SELECT name FROM matriarch_import.tables"))
+    run.tracker.step("copy", tables_total=len(tables))
+    if not await link.subscription_oid():
+        await link.publish(tables.difference(unfinished))
+        await link.subscribe()
+    oid = await link.subscription_oid()
+    run.state.sync_slots = f"pg_{oid}_sync_%_{run.target.identity.partition('/')[0]}"
+    await run.save()
+    await link.publish(tables)
+    await link.alter("ENABLE")
+    await link.alter("REFRESH PUBLICATION WITH (copy_data = true)")
+    waiting = "SELECT count(*) FROM pg_subscription_rel WHERE srsubid = $1 AND srsubstate <> 'r'"
+    working = "SELECT pid FROM pg_stat_subscription WHERE subid = $1 AND relid IS NOT NULL"
+    progressed, workers, errors = time.monotonic(), set[str](), await link.errors()
+    while left := await session.fetchval(waiting, oid):
+        before, workers = workers, set(await names(session, working, oid))
+        if before & workers or run.tracker.tables_done != len(tables) - left:
+            progressed = time.monotonic()
+        run.tracker.tables_done = len(tables) - left
+        if await slot_usage(run.source, link.name) is None:
+            raise slot_lost("source")
+        if time.monotonic() - progressed > run.options.timeout or await link.errors() > errors + 10:
+            raise link.stalled()
+        await link.send_marker()  # An idle apply worker starts the next table only once a second.
+        await asyncio.sleep(0.1)
+    await link.drain()
+    await link.alter("DISABLE")  # Adding foreign keys could deadlock with the apply worker.
+    await session.execute("UPDATE matriarch_import.tables SET copied = true")

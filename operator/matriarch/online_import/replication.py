@@ -1,0 +1,234 @@
+"""Manage the publication, slot and subscription of one direction. All three have the same name."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.engines.postgresql.server import Server, Session
+from matriarch.online_import.catalog import names, relations
+from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
+from matriarch.online_import.side import Side, execute_secret
+from matriarch.online_import.state import ImportRun, State
+from matriarch.postgres.conninfo import render_conninfo
+from matriarch.postgres.sql import literal, quote
+
+OWNER_CANNOT_APPLY = """
+    relkind = 'r' AND (relrowsecurity AND relforcerowsecurity OR NOT (
+        SELECT bool_and(has_table_privilege(relowner, c.oid, p))
+        FROM unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}'::text[]) p))
+"""
+"""SQL condition: changes to table `c` can be applied only as a superuser."""
+
+# The publisher prints values with its session's settings, which a role or a database may have changed.
+_SENDER_OPTIONS = (
+    "-c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3 -c row_security=off -c statement_timeout=0 "
+    "-c idle_in_transaction_session_timeout=0 -c lock_timeout=0 -c role=none -c default_transaction_read_only=off"
+)
+_SUBSCRIPTION = "SELECT DISTINCT subid FROM pg_stat_subscription WHERE subname = $1"
+_SLOT = """
+    SELECT active, (pg_current_wal_lsn() - confirmed_flush_lsn)::bigint, (pg_current_wal_lsn() - restart_lsn)::bigint
+    FROM pg_replication_slots s WHERE slot_name = $1 AND wal_status <> 'lost' AND confirmed_flush_lsn IS NOT NULL
+    AND to_jsonb(s) ->> 'invalidation_reason' IS NULL
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class SlotUsage:
+    active: bool
+    lag_bytes: int
+    retained_bytes: int
+
+
+def link_name(state: State, publisher: SideName) -> str:
+    return f"import_{state.id}" + ("_back" if publisher == "target" else "")
+
+
+def slot_lost(publisher: SideName) -> Refused:
+    advice = "Run `start` to copy again." if publisher == "source" else "A rollback is no longer possible."
+    return Refused(f"The import's slot on the {publisher} is missing or has lost its WAL. {advice}", reason=SLOT_LOST)
+
+
+class ReplicationLink:
+    def __init__(self, run: ImportRun, publisher: SideName) -> None:
+        forward = publisher == "source"
+        self.publisher, self.subscriber = (run.source, run.target) if forward else (run.target, run.source)
+        self.name = link_name(run.state, publisher)
+        self._conninfo = run.options.source_conninfo if forward else run.options.target_conninfo
+        self._state, self._timeout, self._tracker = run.state, run.options.timeout, run.tracker
+
+    async def published(self) -> set[str]:
+        query = "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1"
+        rows = await self.publisher.session.fetch(query, self.name)
+        return {quote(*row) for row in rows if row[0] != "matriarch_import"}
+
+    async def publish(self, tables: Iterable[str]) -> None:
+        """Make the publication list exactly these tables, and the marker."""
+        session, name = self.publisher.session, quote(self.name)
+        if not await session.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", self.name):
+            await session.execute(f"CREATE PUBLICATION {name} FOR TABLE matriarch_import.marker")
+        desired, present = set(tables), await self.published()
+        for table in sorted(desired ^ present):  # One lock at a time cannot deadlock with the application.
+            action = "ADD" if table in desired else "DROP"
+            await session.execute(
+                f"SET LOCAL synchronous_commit = off; ALTER PUBLICATION {name} {action} TABLE ONLY {table}"
+            )
+
+    async def subscribe(self) -> None:
+        """Create the subscription, disabled."""
+        subscriber, session = self.subscriber, self.subscriber.session
+        # With synchronous replicas, the slot must not advance past what a promoted replica would have.
+        synchronous = "on" if await session.fetchval("SHOW synchronous_standby_names") else "off"
+        options = f"create_slot = false, enabled = false, copy_data = false, synchronous_commit = {synchronous}"
+        if subscriber.major >= 16:
+            as_superuser = bool(await relations(self.publisher.session, OWNER_CANNOT_APPLY))
+            options += f", streaming = off, run_as_owner = {as_superuser}"
+            options += ", origin = none" if subscriber.name == "source" else ""
+        conninfo = f"connect_timeout=10 {self._conninfo or _conninfo(self.publisher)} options='{_SENDER_OPTIONS}'"
+        name = quote(self.name)
+        try:
+            await execute_secret(
+                session,
+                f"CREATE SUBSCRIPTION {name} CONNECTION {literal(conninfo)} PUBLICATION {name} WITH ({options})",
+            )
+        except asyncpg.PostgresError as error:
+            if session.is_closed():
+                raise
+            option = "--from-peer" if self.publisher.name == "source" else "--to-peer, or pass --no-rollback"
+            raise Refused(
+                f"The {subscriber.name}'s server cannot subscribe to the {self.publisher.name}: "
+                f"{safe_error_text(error)}. If it needs another address or login, give that URL with {option}.",
+                reason=FAILED,
+            ) from None
+
+    async def subscription_oid(self) -> int | None:
+        oid: int | None = await self.subscriber.session.fetchval(_SUBSCRIPTION, self.name)
+        return oid
+
+    async def alter(self, action: str) -> None:
+        await self.subscriber.session.execute(f"ALTER SUBSCRIPTION {quote(self.name)} {action}")
+
+    async def skip_to_present(self) -> None:
+        """Keep the imported changes from being sent back. Since PostgreSQL 16, `origin = none` does that."""
+        if self.subscriber.major < 16:
+            position = await self.publisher.session.fetchval("SELECT pg_current_wal_flush_lsn()")
+            await self.subscriber.session.execute(
+                f"SELECT pg_replication_origin_advance('pg_' || ({_SUBSCRIPTION}), $2), txid_current()",
+                self.name,
+                position,
+            )
+
+    async def send_marker(self) -> int:
+        """Write a row that arrives after every earlier commit. This also flushes asynchronous commits."""
+        token = secrets.randbits(62)
+        await self.publisher.session.execute(
+            f"SET LOCAL synchronous_commit = local; UPDATE matriarch_import.marker SET token = {token}"
+        )
+        return token
+
+    async def drain(self) -> None:
+        """Wait until the subscriber has everything that is committed now."""
+        await self.wait_until(f"SELECT token = {await self.send_marker()} FROM matriarch_import.marker")
+
+    async def wait_until(self, query: str) -> None:
+        """Poll the subscriber until `query` is true. Raise if replication fails or makes no progress."""
+        session, position, errors = self.subscriber.session, 0, None
+        began = progressed = inspected = time.monotonic()
+        while not await session.fetchval(query):
+            now = time.monotonic()
+            await asyncio.sleep(min(0.003 + (now - began) / 20, 0.2))
+            if now - inspected < 0.5:
+                continue
+            inspected = now
+            if (slot := await slot_usage(self.publisher, self.name)) is None:
+                raise slot_lost(self.publisher.name)
+            self._tracker.note = f"{slot.lag_bytes:,} bytes behind"
+            received = await session.fetchval(
+                "SELECT received_lsn FROM pg_stat_subscription WHERE subname = $1 AND relid IS NULL", self.name
+            )
+            if received and received > position:
+                position, progressed = received, now
+            errors = await self.errors() if errors is None else errors
+            if now - progressed > self._timeout or (now - progressed > 5 and await self.errors() > errors + 2):
+                raise self.stalled()
+
+    async def errors(self) -> int:
+        if self.subscriber.major < 15:
+            return 0
+        query = "SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1"
+        return int(await self.subscriber.session.fetchval(query, self.name) or 0)
+
+    def stalled(self) -> Refused:
+        return Refused(
+            f"Replication to the {self.subscriber.name} makes no progress. Its server log has the cause, which is "
+            "often a schema change.",
+            reason=STALLED,
+        )
+
+    async def drop(self) -> None:
+        await drop_subscription(self.subscriber, self.name)
+        await drop_publication(self.publisher, self._state)
+
+
+def conninfo_of(server: Server) -> str:
+    return render_conninfo({**server.settings, **({"password": server.password} if server.password else {})})
+
+
+def _conninfo(side: Side) -> str:
+    return f"{conninfo_of(side.server)} {render_conninfo({'user': side.login})}"
+
+
+async def slot_usage(publisher: Side, name: str) -> SlotUsage | None:
+    """Return None unless the slot exists and is usable."""
+    row = await publisher.session.fetchrow(_SLOT, name)
+    return SlotUsage(*row) if row else None
+
+
+async def drop_subscription(side: Side, name: str) -> None:
+    """Drop a subscription, also if its publisher is unreachable."""
+    if await side.session.fetchval(_SUBSCRIPTION, name) is not None:
+        for statement in ("ALTER {} DISABLE", "ALTER {} SET (slot_name = NONE)", "DROP {}"):
+            await side.session.execute(statement.format(f"SUBSCRIPTION {quote(name)}"))
+
+
+async def drop_slots(side: Side, state: State) -> None:
+    """Drop the slot that this side publishes through, and those of unfinished table synchronizations."""
+    slots = """FROM pg_replication_slots WHERE database = current_database()
+               AND (slot_name = $1 OR slot_name LIKE $2)"""
+    arguments = link_name(state, side.name), state.sync_slots if side.name == "source" else None
+    for _ in range(200):
+        if not await names(side.session, f"SELECT slot_name {slots}", *arguments):
+            return
+        with contextlib.suppress(asyncpg.InsufficientPrivilegeError):  # Another login's sender exits by itself.
+            await side.session.execute(f"SELECT pg_terminate_backend(active_pid) {slots}", *arguments)
+        await asyncio.sleep(0.02)
+        with contextlib.suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
+            await side.session.execute(f"SELECT pg_drop_replication_slot(slot_name) {slots}", *arguments)
+    raise Unavailable(f"The slot {arguments[0]} on the {side.name} is still in use. Try again.", reason=STALLED)
+
+
+async def drop_publication(side: Side, state: State) -> None:
+    await drop_slots(side, state)
+    name = link_name(state, side.name)
+    if await side.session.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", name):
+        await side.session.execute(f"DROP PUBLICATION {quote(name)}")
+
+
+async def create_slot(run: ImportRun, side: Side, session: Session, statement: str) -> None:
+    """Run a statement that creates a slot. It waits for the write transactions of the whole server."""
+    run.tracker.note = "waiting for open transactions"
+    await session.execute(f"SET lock_timeout = {int(1000 * run.options.timeout)}")
+    try:
+        await session.execute(statement)
+    except asyncpg.LockNotAvailableError:
+        oldest = "SELECT pid FROM pg_locks WHERE locktype = 'transactionid' ORDER BY age(transactionid) DESC LIMIT 1"
+        raise side.blocked_by(row[0] for row in await side.session.fetch(oldest)) from None
+    run.tracker.note = ""

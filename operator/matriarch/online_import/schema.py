@@ -1,0 +1,190 @@
+"""Copy the schema with pg_dump. Indexes, constraints and triggers wait in a table until the rows have arrived."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Literal
+
+import asyncpg
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused
+from matriarch.engines.postgresql.databases import format_names
+from matriarch.engines.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
+from matriarch.engines.postgresql.logical.sql_statements import Statements
+from matriarch.engines.postgresql.server import Session
+from matriarch.engines.postgresql.subprocesses import Subprocess
+from matriarch.online_import import guard
+from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names
+from matriarch.online_import.model import FAILED
+from matriarch.online_import.side import WORKER, Side
+from matriarch.online_import.state import ImportRun
+from matriarch.postgres.sql import quote
+
+Kind = Literal["index", "identity", "other"]
+
+ALLOW_VIEWS = "SELECT set_config(name, '', true) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'"
+
+_NAME = r'"(?:[^"]|"")+"'
+_COMMENTS = re.compile(r"(?:\s|--[^\n]*\n)*")
+_SKIPPED = re.compile(
+    rf"""\\|SET\ (?!SESSION\ AUTHORIZATION|default_table_access_method)|SELECT\ pg_catalog\.set_config
+    | COMMENT\ ON\ EXTENSION\  | ALTER\ EVENT\ TRIGGER\ {_NAME}\ OWNER
+    | CREATE\ TRIGGER\ "{GUARD}" | ALTER\ TABLE\ {_NAME}\.{_NAME}[A-Z ]+TRIGGER\ "{GUARD}"
+    | (?:ALTER|COMMENT\ ON|(?:GRANT|REVOKE)[A-Z, ]+ON)\ SCHEMA\ "public"[ ;]
+    | (?:GRANT|REVOKE)(?:[A-Z,() ]|{_NAME})+?\ ON\ [A-Z]+\ "pg_catalog"[. ]""",
+    re.VERBOSE,
+)
+_INDEX = re.compile(
+    rb'CREATE (UNIQUE )?INDEX |ALTER TABLE ONLY "" \. "" ADD CONSTRAINT "" (PRIMARY KEY|UNIQUE|EXCLUDE) '
+)
+_NAMES_ROLES = re.compile(rb'GRANT |REVOKE |ALTER DEFAULT |CREATE POLICY |SET SESSION |ALTER .* OWNER TO "" ;')
+_ROLE_LIST = re.compile(
+    rf"{_NAME}| (?:USING|WITH CHECK) \(.*|( (?:TO|FROM|FOR ROLE|AUTHORIZATION) {_NAME}(?:, {_NAME})*)", re.DOTALL
+)
+_PUBLIC_GRANTS = """
+    SELECT CASE WHEN grantee <> 0 THEN pg_get_userbyid(grantee) END, privilege_type
+    FROM pg_namespace, aclexplode(coalesce(nspacl, acldefault('n', nspowner))) WHERE nspname = 'public'
+"""
+_DROP_OBJECTS = f"""
+    SELECT format('DROP %s IF EXISTS %s CASCADE', CASE type WHEN 'statistics object' THEN 'statistics' ELSE type END,
+                  identity)
+    FROM (SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND deptype = 'n'
+          AND refobjid IN {USER_SCHEMAS} AND classid <> 'pg_extension'::regclass
+          UNION SELECT tableoid, oid FROM pg_cast WHERE oid >= 16384
+          EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0) objects,
+         pg_identify_object(classid, objid, 0) ORDER BY objid DESC
+"""
+_RESET_DEFAULT_PRIVILEGES = """
+    SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s %s ' || action, defaclrole::regrole,
+                  'IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace,
+                  ('{TABLES,SEQUENCES,FUNCTIONS,TYPES,SCHEMAS,LARGE OBJECTS}'::text[])
+                      [strpos('rSfTnL', defaclobjtype::text)],
+                  coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
+    FROM pg_default_acl, LATERAL (
+        SELECT 'REVOKE ALL ON %s FROM %s', grantee FROM aclexplode(nullif(defaclacl, '{}'))
+        UNION SELECT 'GRANT ALL ON %s TO %s', grantee FROM aclexplode(acldefault(defaclobjtype, defaclrole))
+        WHERE defaclnamespace = 0) changes (action, grantee) ORDER BY action DESC
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Definition:
+    kind: Kind
+    sql: str
+
+
+def definitions(dump: bytes, renamed_roles: Mapping[str, str]) -> list[Definition]:
+    """Return the statements of a dump that the target should run, with its names for the roles."""
+    quoted = {quote(old): quote(new) for old, new in renamed_roles.items()}
+
+    def rename(match: re.Match[str]) -> str:
+        return re.sub(_NAME, lambda name: quoted.get(name[0], name[0]), match[0]) if match[1] else match[0]
+
+    found = []
+    for statement in Statements([dump]):
+        text = without_attribute_version(statement.text) if COLUMN_OPTIONS.match(statement.outline) else statement.text
+        sql = _COMMENTS.sub("", text.decode(), count=1)
+        if not sql or _SKIPPED.match(sql):
+            continue
+        if _NAMES_ROLES.match(statement.outline):
+            sql = _ROLE_LIST.sub(rename, sql)
+        sql = re.sub("^CREATE SCHEMA ", "CREATE SCHEMA IF NOT EXISTS ", sql)
+        kind: Kind = "identity" if b" REPLICA IDENTITY " in statement.outline else "other"
+        found.append(Definition("index" if _INDEX.match(statement.outline) else kind, sql))
+    return found
+
+
+async def dump_section(run: ImportRun, section: str, snapshot: str) -> list[Definition]:
+    source, stop, output = run.source, StopFlag(), bytearray()
+    server = replace(source.server, parameters={"role": "none", "statement_timeout": "0"})
+    conninfo, environment = server.libpq(source.database, name=WORKER)
+    arguments = [
+        "pg_dump", "--schema-only", f"--section={section}", f"--snapshot={snapshot}", "--encoding=UTF8",
+        "--quote-all-identifiers", "--exclude-schema=matriarch_import", "--no-publications", "--no-subscriptions",
+        "--no-tablespaces", "--no-password", f"--lock-wait-timeout={int(1000 * run.options.timeout)}",
+        f"--dbname={conninfo}",
+    ]  # fmt: skip
+
+    def dump() -> None:
+        process = Subprocess(arguments, environment, stdout=True, major=run.target.major)
+        try:
+            process.copy_out(output.extend, stop.check)
+            if process.wait(stop):
+                raise Refused(f"Cannot read the source's schema: {process.complaint}", reason=FAILED)
+        finally:
+            process.kill()
+
+    try:
+        await asyncio.to_thread(dump)
+    finally:
+        stop.set()
+    return definitions(bytes(output), run.state.renamed_roles)
+
+
+async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after_rows: Iterable[Definition]) -> None:
+    """Create the tables with their guards. The caller's transaction makes both visible at once."""
+    session = run.target.session
+    await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
+    await _copy_public_schema(run)
+    await session.execute("SELECT;" + "".join(definition.sql for definition in before_rows))
+    await session.execute("SELECT;" + "".join(map(guard.trigger_sql, await guard.unguarded_tables(run.target))))
+    await session.executemany(
+        "INSERT INTO matriarch_import.pending VALUES ($1, $2, $3)",
+        [(position, definition.kind, definition.sql) for position, definition in enumerate(after_rows)],
+    )
+
+
+async def _copy_public_schema(run: ImportRun) -> None:
+    """Grant what the source grants. pg_dump writes only the changes from a default that PostgreSQL 15 changed."""
+    session, grants = run.target.session, await run.source.session.fetch(_PUBLIC_GRANTS)
+    if not grants:
+        return
+    roles = await names(session, "SELECT rolname FROM pg_roles")
+    await session.execute("CREATE SCHEMA IF NOT EXISTS public; REVOKE ALL ON SCHEMA public FROM PUBLIC")
+    for grantee, privilege in grants:
+        role = run.state.renamed_roles.get(grantee, grantee)
+        if role is None or role in roles:
+            await session.execute(f"GRANT {privilege} ON SCHEMA public TO {quote(role) if role else 'PUBLIC'}")
+
+
+async def run_pending(run: ImportRun, kind: Kind) -> None:
+    """Run the waiting statements of one kind. Each commits together with its removal from the list."""
+    query = "SELECT position, statement FROM matriarch_import.pending WHERE kind = $1 ORDER BY 1"
+    pending = await run.target.session.fetch(query, kind)
+
+    async def execute(session: Session, numbered: tuple[int, asyncpg.Record]) -> None:
+        number, (position, statement) = numbered
+        run.tracker.note = f"{number} of {len(pending)}"
+        views = ALLOW_VIEWS if statement.startswith(("CREATE RULE", "CREATE OR", "CREATE POLICY")) else ""
+        await session.execute(f"{views}; DELETE FROM matriarch_import.pending WHERE position = {position}; {statement}")
+
+    if pending:
+        jobs = 2 if kind == "index" else 1
+        await run.target.in_parallel(enumerate(pending, 1), execute, jobs, synchronous_commit="off", lock_timeout="0")
+
+
+async def refresh_views(run: ImportRun) -> None:
+    """Refresh the follower's materialized views, which replication does not cover."""
+    if views := await materialized_views(run.live.session):
+        async with run.follower.worker(row_security="on", search_path="public") as session:
+            for view in views:
+                run.tracker.note = view
+                await session.execute(f"{ALLOW_VIEWS}; REFRESH MATERIALIZED VIEW {view}")
+
+
+async def empty_target(target: Side) -> None:
+    """Drop an earlier copy. Schemas and extensions stay."""
+    foreign = await guard.unguarded_tables(target)
+    if foreign or not await guard.is_closed(target):
+        raise Refused(
+            f"The target may have data that the import did not copy ({format_names(foreign) or 'it was reopened'}). "
+            "Drop those tables, or cancel the import and use a new database.",
+            reason=FAILED,
+        )
+    statements = await names(target.session, _DROP_OBJECTS) + await names(target.session, _RESET_DEFAULT_PRIVILEGES)
+    statements += ["DELETE FROM matriarch_import.tables", "DELETE FROM matriarch_import.pending"]
+    await target.session.execute("; ".join(statements))

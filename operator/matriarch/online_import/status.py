@@ -1,0 +1,68 @@
+"""Report what the two databases show about an import. This takes no lock and changes nothing."""
+
+from __future__ import annotations
+
+import time
+
+from matriarch.online_import import guard
+from matriarch.online_import.model import SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress
+from matriarch.online_import.replication import link_name, slot_lost, slot_usage
+from matriarch.online_import.side import Side
+from matriarch.online_import.state import ENDED, ImportRun
+from matriarch.online_import.verify import timeline
+
+_TABLES = """
+    SELECT array_to_string(parse_ident(name), '.'), size, rows,
+           copied OR to_regclass(name) IN (SELECT srrelid FROM pg_subscription_rel WHERE srsubstate IN ('s', 'r')),
+           (SELECT max(tuples_processed) FROM pg_stat_progress_copy
+            WHERE relid = to_regclass(name) AND datname = current_database())
+    FROM matriarch_import.tables ORDER BY 1
+"""
+
+
+async def read_status(run: ImportRun) -> ImportStatus:
+    state, problems = run.state, []
+    writable = None if await guard.is_closed(run.live) else state.live
+    slot = await slot_usage(run.live, link_name(state, state.live))
+    tables = () if state.phase in ENDED else await _table_progress(run.target)
+    should_replicate = state.phase == Phase.FOLLOWING or (state.phase == Phase.CUT_OVER and state.rollback)
+    if should_replicate and slot is None:
+        problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
+    elif should_replicate and slot and not slot.active:
+        message = f"The {run.follower.name} is not receiving changes."
+        problems.append(Finding("warning", STALLED, message, "If this lasts, see its server log and run `verify`."))
+    if state.phase == Phase.FOLLOWING and state.timeline != await timeline(run.target):
+        message = "The target has failed over and may lack changes." if state.timeline else "The verification failed."
+        problems.append(Finding("warning", "Unverified", message, "`start` verifies, and copies again if necessary."))
+    if writable is None:
+        fix = "If no cut-over or rollback is running, run the interrupted command again."
+        problems.append(Finding("warning", "BothSidesClosed", "Neither side accepts writes.", fix))
+    done = sum(table.size_bytes * table.percent / 100 for table in tables)
+    left = sum(table.size_bytes for table in tables) - done
+    return ImportStatus(
+        phase=state.phase,
+        writable=writable,
+        tables=tables,
+        seconds_left=int(max(time.time() - state.copy_started, 0) * left / done) if done and left else None,
+        replicating=bool(slot and slot.active),
+        lag_bytes=max(slot.lag_bytes, 0) if slot else None,
+        retained_bytes=slot.retained_bytes if slot else None,
+        rollback_available=state.rollback and slot is not None,
+        verified_at=state.verified_at,
+        pause_seconds=state.pause_seconds,
+        roles_without_password=tuple(state.roles_without_password),
+        problems=tuple(problems),
+        warnings=tuple(state.warnings),
+    )
+
+
+async def _table_progress(target: Side) -> tuple[TableProgress, ...]:
+    tables = []
+    for name, size, rows, copied, rows_done in await target.session.fetch(_TABLES):
+        if copied:
+            tables.append(TableProgress(name, "Copied", size, 100))
+        elif rows_done is None:
+            tables.append(TableProgress(name, "Waiting", size, 0))
+        else:
+            tables.append(TableProgress(name, "Copying", size, min(100 * rows_done // rows, 99) if rows else 0))
+    return tuple(tables)

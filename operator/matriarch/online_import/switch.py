@@ -1,0 +1,205 @@
+"""Move the writes to the other side. A cut-over and a rollback are the same steps in opposite directions.
+
+Everything that depends on the size of the data happens before the pause. The old side is closed before the commit
+point, and the new side is opened after it. `settle` derives the rest from the stored state, so it completes or undoes
+an interrupted switch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+
+from matriarch.common.errors import Refused
+from matriarch.online_import import description, guard, initial_copy, schema
+from matriarch.online_import.catalog import read_tables, relations
+from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
+from matriarch.online_import.replication import ReplicationLink, create_slot
+from matriarch.online_import.roles import copy_roles
+from matriarch.online_import.side import DRIVER_ERRORS, Side, together
+from matriarch.online_import.state import ImportRun, write_state
+from matriarch.online_import.verify import compare_schemas, require_equal, verify
+from matriarch.postgres.sql import literal
+
+_SHORT_LAG = 0.25  # seconds
+_LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
+_SEQUENCES_PER_QUERY = 100
+
+
+async def switch(run: ImportRun) -> None:
+    state, old = run.state, run.live
+    versions = await _prepare(run)
+    try:
+        began = await _close_live_side(run)
+        if state.offline:
+            await _copy_offline(run)
+        async with asyncio.timeout(None if state.offline else _LONGEST_CLOSURE):
+            if not state.offline:
+                await _drain(run, *versions)
+            await _copy_sequences(old, run.follower)
+            if state.rollback and old.name == "source":
+                await ReplicationLink(run, "target").skip_to_present()
+    except BaseException:
+        # This needs no answer from the other side: the commit point has not been attempted.
+        with contextlib.suppress(*DRIVER_ERRORS):
+            async with asyncio.timeout(_LONGEST_CLOSURE):
+                await old.session.execute("ROLLBACK")
+                await _open_live_side(run)
+        raise
+    await _commit(run)
+    await _open_live_side(run)
+    state.pause_seconds = round(time.monotonic() - began, 3)
+    await run.save()
+    await _settle_replication(run)
+
+
+async def settle(run: ImportRun) -> None:
+    """Make exactly the side that the state names writable, and replicate away from it."""
+    state = run.state
+    if state.phase == Phase.CUTTING_OVER:
+        state.phase = Phase.COPIED if state.offline else Phase.FOLLOWING
+    elif state.phase == Phase.ROLLING_BACK:
+        state.phase = Phase.CUT_OVER
+    await run.save()  # What a killed command wrote may not have reached the synchronous replicas yet.
+    if not await guard.is_closed(run.follower):
+        raise Refused(f"The {run.follower.name} was reopened by hand, and may have its own writes.", reason=WRONG_PHASE)
+    await _open_live_side(run)
+    await _settle_replication(run)
+
+
+async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
+    """Do the slow work. Return the versions of the tables and of the catalogs that were verified."""
+    state, sides = run.state, (run.live, run.follower)
+    run.tracker.step("prepare")
+    if not state.offline:
+        require_equal((await compare_schemas(run)).differences)
+    await together(*(guard.install(side, run.options.timeout) for side in sides))
+    if state.live == "source":
+        await copy_roles(run)
+    state.phase = Phase.CUTTING_OVER if state.live == "source" else Phase.ROLLING_BACK
+    await run.save()
+    if state.offline:
+        return [], []
+    link = ReplicationLink(run, state.live)
+    await link.drain()
+    await _prepare_for_queries(run)
+    if state.rollback and state.live == "source":
+        await _prepare_way_back(run)
+    tables = await together(*(description.table_versions(side.session) for side in sides))
+    catalogs = await together(*(description.catalog_version(side.session) for side in sides))
+    require_equal((await verify(run)).differences)
+    await _catch_up(run, link)
+    return tables, catalogs
+
+
+async def _prepare_for_queries(run: ImportRun) -> None:
+    run.tracker.step("statistics")
+    tables = await relations(run.follower.session, "relkind IN ('r', 'p', 'm') AND NOT relispartition")
+    await run.follower.in_parallel(tables, lambda s, table: s.execute(f"ANALYZE {table}"), 2, synchronous_commit="off")
+    run.tracker.step("materialized views")
+    await schema.refresh_views(run)
+
+
+async def _prepare_way_back(run: ImportRun) -> None:
+    run.tracker.step("reverse replication")
+    back = ReplicationLink(run, "target")
+    await back.publish(table.identifier for table in await read_tables(run.target.session))
+    await back.subscribe()
+    failover = ", failover => true" if run.target.major >= 17 else ""
+    async with run.target.worker() as session:
+        create = f"SELECT pg_create_logical_replication_slot({literal(back.name)}, 'pgoutput'{failover})"
+        await create_slot(run, run.target, session, create)
+
+
+async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
+    run.tracker.step("catch up")
+    shortest, deadline = float("inf"), time.monotonic() + run.options.timeout
+    while time.monotonic() < deadline:
+        await guard.wait_for_writers(run.live, time.monotonic() + run.options.timeout)
+        began = time.monotonic()
+        await link.drain()
+        if (lag := time.monotonic() - began) < _SHORT_LAG:
+            return
+        if lag < 0.9 * shortest:
+            shortest, deadline = lag, time.monotonic() + run.options.timeout
+    raise Refused(
+        f"The {run.follower.name} stays {shortest:.1f} s or more behind. Try again when the application writes less.",
+        reason=STALLED,
+    )
+
+
+async def _close_live_side(run: ImportRun) -> float:
+    """Return the time at which the pause began."""
+    run.tracker.step("switch")
+    paused, timeout = None, run.options.timeout
+    if run.router and not run.state.offline:
+        paused, timeout = time.monotonic(), min(timeout, 5.0)
+        await run.router.pause()
+    async with guard.writes_held(run.live, timeout) as held:
+        await guard.close(run.live)
+    return paused or held
+
+
+async def _drain(run: ImportRun, tables: list[str], catalogs: list[str]) -> None:
+    """Apply the last changes, and make sure that the verification still holds."""
+    sides = run.live, run.follower
+    await ReplicationLink(run, run.state.live).drain()
+    await guard.end_sessions(run.live)  # By now, the last commits have been acknowledged.
+    await guard.confirm_closed(run.live)
+    current = await together(*(description.catalog_version(side.session) for side in sides))
+    if current != catalogs or await description.extension_rows(run.live.session):
+        require_equal((await compare_schemas(run)).differences)
+        if tables != await together(*(description.table_versions(side.session) for side in sides)):
+            require_equal(["a table was altered after its rows were compared"])
+
+
+async def _copy_offline(run: ImportRun) -> None:
+    await guard.end_sessions(run.source)
+    await guard.confirm_closed(run.source)
+    if (await verify(run)).differences:
+        await initial_copy.copy_from_start(run)
+        await initial_copy.complete_copy(run)
+        require_equal((await verify(run)).differences)
+    await _prepare_for_queries(run)
+    require_equal((await compare_schemas(run)).differences)
+
+
+async def _copy_sequences(old: Side, new: Side) -> None:
+    sequences, rows = await relations(old.session, "relkind = 'S'"), []
+    for start in range(0, len(sequences), _SEQUENCES_PER_QUERY):
+        batch = sequences[start : start + _SEQUENCES_PER_QUERY]
+        rows += await old.session.fetch(
+            " UNION ALL ".join(f"SELECT {literal(name)}, last_value, is_called FROM {name}" for name in batch)
+        )
+    # The update makes this a synchronous commit even without sequences, which also flushes the applied changes.
+    await new.session.execute(
+        """WITH flush AS (UPDATE matriarch_import.state SET side = side)
+           SELECT setval(name::regclass, value, called)
+           FROM unnest($1::text[], $2::bigint[], $3::bool[]) sequences (name, value, called)""",
+        *([row[column] for row in rows] for column in range(3)),
+    )
+
+
+async def _commit(run: ImportRun) -> None:
+    state = run.state
+    state.phase = Phase.CUT_OVER if state.live == "source" else Phase.ROLLED_BACK
+    state.live, state.pause_seconds = run.follower.name, None
+    await write_state(run.target, state)
+
+
+async def _open_live_side(run: ImportRun) -> None:
+    await guard.reopen(run.live, read_only=run.state.live == "source" and run.state.source_read_only)
+    if run.router:
+        await run.router.switch(run.state.live)
+        await run.router.resume()
+
+
+async def _settle_replication(run: ImportRun) -> None:
+    forward, back = ReplicationLink(run, "source"), ReplicationLink(run, "target")
+    if run.state.phase != Phase.CUT_OVER:
+        await back.drop()
+        return
+    await forward.drop()  # first, so that no change can travel in a circle
+    if await back.subscription_oid():
+        await back.alter("ENABLE")

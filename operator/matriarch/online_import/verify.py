@@ -1,0 +1,119 @@
+"""Compare the schema and every row of both databases at one consistent point, while the application writes.
+
+The live side's writers wait for a few milliseconds, during which a marker is written and a snapshot is taken. On the
+follower, a row lock stops the apply worker at that marker until a snapshot has been taken there too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.databases import format_names
+from matriarch.engines.postgresql.logical.fingerprint import DumpedTable, hash_table
+from matriarch.engines.postgresql.server import Session
+from matriarch.online_import import description, guard
+from matriarch.online_import.catalog import ImportedTable, read_tables
+from matriarch.online_import.initial_copy import BEGIN_SNAPSHOT
+from matriarch.online_import.model import DIFFERS, Verification
+from matriarch.online_import.replication import ReplicationLink
+from matriarch.online_import.side import Side, together
+from matriarch.online_import.state import ImportRun
+from matriarch.postgres.sql import literal
+
+_ROUNDS = 5
+_REWRITTEN = "SELECT relfilenode <> pg_relation_filenode(oid) FROM pg_class WHERE oid = $1::text::regclass"
+
+
+async def timeline(side: Side) -> str:
+    return str(await side.session.fetchval("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"))
+
+
+def require_equal(differences: Sequence[str]) -> None:
+    if differences:
+        raise Refused(
+            f"The databases differ, so nothing was switched: {format_names(list(differences))}. Make the same schema "
+            "change on both sides. Before a cut-over, `start` can also copy again.",
+            reason=DIFFERS,
+        )
+
+
+async def compare_schemas(run: ImportRun) -> Verification:
+    state, live = run.state, run.live.session
+    source, target = await together(*(description.describe(s, state.renamed_roles) for s in (run.source, run.target)))
+    found = description.differences(source, target, state.equivalent)
+    outside = await description.unsupported_objects(live) + await description.extension_rows(live)
+    if not state.offline:
+        published = await ReplicationLink(run, state.live).published()
+        outside += [f"table {table}" for table in await read_tables(live) if table.identifier not in published]
+    found = [f"{name}: not replicated" for name in outside] + found
+    return Verification(schema_objects=len(source), differences=tuple(found))
+
+
+async def verify(run: ImportRun) -> Verification:
+    run.tracker.step("verify")
+    result = await compare_schemas(run)
+    if not result.differences:
+        if not run.state.offline:
+            await guard.install(run.live, run.options.timeout)
+        tables = await read_tables(run.live.session)
+        rows, found = await _compare_rows(run, tables)
+        result = Verification(tables=len(tables), rows=rows, schema_objects=result.schema_objects, differences=found)
+    run.state.verified_at = None if result.differences else f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    run.state.timeline = "" if result.differences else await timeline(run.target)
+    await run.save()
+    return result
+
+
+async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tuple[int, tuple[str, ...]]:
+    run.tracker.step("verify", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
+    rows, found = 0, []
+    for _ in range(_ROUNDS):
+        again = []
+        async with run.live.worker() as live, run.follower.worker() as follower:
+            await _take_snapshots(run, live, follower)
+            for table in reversed(tables):
+                run.tracker.note = str(table)
+                ours, theirs = await together(_hash(live, table), _hash(follower, table))
+                if ours is None or theirs is None:
+                    again.append(table)
+                    continue
+                if ours != theirs:
+                    counts = f"{ours[0]:,} on the {run.live.name}, {theirs[0]:,} on the {run.follower.name}"
+                    found.append(f"table {table}: the rows differ ({counts})")
+                rows += ours[0]
+                run.tracker.tables_done += 1
+                run.tracker.count(table.size)
+        if not (tables := again):
+            return rows, tuple(found)
+    raise Unavailable(f"{tables[0]} was truncated during every attempt to compare it.", reason=Reason.SOURCE_CHANGED)
+
+
+async def _take_snapshots(run: ImportRun, live: Session, follower: Session) -> None:
+    begin = f"{BEGIN_SNAPSHOT}; SELECT; SAVEPOINT unlocked"
+    if run.state.offline:
+        await together(live.execute(begin), follower.execute(begin))
+        return
+    link = ReplicationLink(run, run.state.live)
+    await link.drain()  # No earlier marker may still be on its way.
+    async with run.follower.worker() as blocker:
+        await blocker.execute("BEGIN; SELECT FROM matriarch_import.marker FOR UPDATE")
+        pid = await blocker.fetchval("SELECT pg_backend_pid()")
+        async with guard.writes_held(run.live, run.options.timeout):
+            await together(link.send_marker(), live.execute(begin))
+        await link.wait_until(
+            f"""SELECT true FROM pg_stat_subscription
+                WHERE subname = {literal(link.name)} AND {pid} = ANY (pg_blocking_pids(pid))"""
+        )
+        await follower.execute(begin)
+        await blocker.execute("ROLLBACK")
+
+
+async def _hash(session: Session, table: ImportedTable) -> tuple[int, str | None] | None:
+    """Return the row count and hash, or None if the table was truncated or rewritten after the snapshot."""
+    hashed = await hash_table(session, DumpedTable(table.schema, table.name, tuple(table.columns), unlogged=False))
+    rewritten = await session.fetchval(_REWRITTEN, table.identifier)
+    await session.execute("ROLLBACK TO unlocked")  # Holding one table's lock at a time cannot cause a deadlock.
+    return None if rewritten else (hashed.rows, hashed.hash)

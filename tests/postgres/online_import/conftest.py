@@ -1,0 +1,82 @@
+"""PostgreSQL 17 and 18 come from the image, and 13 from conda-forge. Each server starts when a test first needs it."""
+
+from __future__ import annotations
+
+import functools
+import os
+import secrets
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from dev import conda_environment, rootfs
+from tests.postgres.backup.bed import install_tools
+from tests.postgres.online_import.servers import LEDGER, PASSWORD, Database, LocalServer, Pair
+
+
+@pytest.fixture(scope="module")
+def programs() -> Iterator[Callable[[int], Path]]:
+    image = rootfs.ensure("18").path
+
+    @functools.cache
+    def install(major: int) -> Path:
+        folder = Path(root, f"bin{major}")
+        folder.mkdir()
+        if major >= 17:
+            install_tools(image, folder, str(major))
+            return folder
+        prefix = conda_environment.ensure("postgresql", f"postgresql={major}")
+        unprivileged = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+        for name in ("initdb", "postgres"):
+            (folder / name).write_text(f'#!/bin/sh\ncd /\nexec {unprivileged} {prefix}/bin/{name} "$@"\n')
+            (folder / name).chmod(0o755)
+        return folder
+
+    with tempfile.TemporaryDirectory(prefix="import", dir="/tmp") as root, pytest.MonkeyPatch.context() as patch:
+        Path(root).chmod(0o755)
+        patch.setenv("PATH", str(install(18)), prepend=os.pathsep)
+        yield install
+
+
+@pytest.fixture(scope="module")
+def server(programs: Callable[[int], Path]) -> Iterator[Callable[..., LocalServer]]:
+    started = []
+
+    @functools.cache
+    def start(major: int, settings: str = "") -> LocalServer:
+        started.append(LocalServer(programs(major).with_name(secrets.token_hex(3)), programs(major)))
+        return started[-1].initialize(settings)
+
+    yield start
+    for each in started:
+        each.stop()
+    for each in started:
+        log = (each.folder / "log").read_text()
+        assert PASSWORD not in log
+        assert "SCRAM-SHA-256$" not in log
+
+
+@pytest.fixture
+def new_pair() -> Iterator[Callable[..., Pair]]:
+    def database(server: LocalServer, login: str, owner: str) -> Database:
+        created = Database(server, f"db_{secrets.token_hex(3)}", login)
+        server.sql(f"CREATE DATABASE {created.name} OWNER {owner}")
+        stack.callback(created.drop)
+        return created
+
+    def create(source: LocalServer, target: LocalServer, logins: tuple[str, str] = ("admin", "postgres")) -> Pair:
+        pair = Pair(database(source, logins[0], "admin"), database(target, logins[1], logins[1]))
+        source.sql(LEDGER, database=pair.source.name, user="admin")
+        return pair
+
+    with ExitStack() as stack:
+        yield create
+
+
+@pytest.fixture
+def pair(new_pair: Callable[..., Pair], server: Callable[..., LocalServer]) -> Pair:
+    """From 17 as the owner to 18 as a superuser."""
+    return new_pair(server(17), server(18))
