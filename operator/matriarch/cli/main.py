@@ -27,6 +27,7 @@ from matriarch.cli.commands.backups import backup, restore, undo
 from matriarch.cli.commands.backups.keys import keys_app
 from matriarch.cli.commands.diagnostics import activity, audit, doctor, forecast, insights, inspect, logs, report
 from matriarch.cli.commands.migrate import migrate_app
+from matriarch.cli.commands.online_import import import_app
 from matriarch.cli.commands.site import site_app
 from matriarch.cli.commands.topology import topology_app
 from matriarch.cli.commands.writers import writers_app
@@ -108,6 +109,7 @@ app.add_section("Work with schema and data", {
     "move": move.move,
     "maintain": maintain.maintain,
     "migrate": migrate_app,
+    "import": import_app,
     "topology": topology_app,
 })  # fmt: skip
 app.add_section("Switch over and recover", {
