@@ -1,30 +1,31 @@
 """Find every row that cannot move, without writing anything.
 
 The check converts each value exactly as the load will. Where PostgreSQL parses a type, the check compares its result
-with the source's value. It also computes the checksum that each table must have in PostgreSQL afterwards.
+with the source's value. It also computes the checksum that each table must have in PostgreSQL afterwards, and can
+hand the checked rows to the load.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from matriarch.common.progress import ProgressTracker
 from matriarch.engines.postgresql.server import Server, Session
-from matriarch.move import target
+from matriarch.move import load, target
 from matriarch.move.column_type import DATETIME_TYPES, ColumnType
 from matriarch.move.columns import convert_column
 from matriarch.move.conversion import converter_for
-from matriarch.move.copy_format import Checksum, encode_rows
+from matriarch.move.copy_format import Checksum, encode_column, join_fields, join_lines
 from matriarch.move.date_survey import DateSurvey
 from matriarch.move.findings import Findings, Key, Notice, Problem
-from matriarch.move.large_values import check_large_value
+from matriarch.move.large_values import check_large_value, encode_large_row
 from matriarch.move.plan import TablePlan
-from matriarch.move.source import Source
+from matriarch.move.source import Row, Source
 from matriarch.move.stored_values import find_changed
 from matriarch.move.target import TargetColumn, ValueDigest
 from matriarch.move.values import ConversionError, LargeValue, Value
@@ -32,11 +33,23 @@ from matriarch.move.values import ConversionError, LargeValue, Value
 _BATCH_BYTES = 512 << 10  # A batch costs one round trip for each column that the server parses.
 
 _Columns = Mapping[str, Sequence[Any]]
+_Texts = Iterable[str | None]
 _Report = Callable[[int, Problem | Notice, str], None]  # reports the value at a position in the batch
 Digests = dict[str, set[ValueDigest]]  # of large values, by the target's column
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
+class TableResult:
+    plan: TablePlan
+    with_checksum: bool  # If false, `checksum` only counts the rows.
+    checksum: Checksum = field(default_factory=Checksum)  # of the source
+    digests: Digests = field(default_factory=dict)
+    checked: bool = False
+    already_present: bool = False
+    verified: bool = False
+
+
+@dataclass(slots=True)
 class Check:
     source: Source
     session: Session
@@ -44,35 +57,52 @@ class Check:
     tracker: ProgressTracker
     _assumed_utc: list[tuple[str, str]] = field(default_factory=list)
 
-    async def check_values(self, plan: TablePlan, *, with_checksum: bool) -> tuple[Checksum, Digests]:
-        """Report the table's values that cannot move. Without `with_checksum`, the result only counts the rows."""
-        selected = plan.selected_columns
-        checksum = Checksum()
-        digests: Digests = {}
+    async def check_values(self, table: TableResult) -> None:
+        """Report the table's values that cannot move, and compute its checksum."""
+        async for _ in self._check_batches(table, encode=table.with_checksum):
+            pass
+
+    async def check_and_encode(self, table: TableResult) -> AsyncIterator[bytes]:
+        """Like `check_values`, but also yield the COPY text of each batch before the first that has a problem."""
+        types = [column.type for column in table.plan.columns.values()]
+        async for first_row, lines in self._check_batches(table, encode=True):
+            if self.findings.problems:
+                continue
+            if LargeValue in map(type, first_row):
+                for piece in encode_large_row(types, first_row):
+                    yield piece
+            else:
+                yield join_lines(lines)
+
+    async def _check_batches(self, table: TableResult, *, encode: bool) -> AsyncIterator[tuple[Row, list[bytes]]]:
+        """Yield the first row of each checked batch and, if `encode` is set, the lines to send."""
+        plan, selected = table.plan, table.plan.selected_columns
         dates = {name: DateSurvey(each.type) for name, each in plan.columns.items() if each.type.name in DATETIME_TYPES}
-        for batch in plan.read_batches(self.source, _BATCH_BYTES):
+        for batch in plan.read_batches(self.source, _BATCH_BYTES if plan.is_parsed_by_server else load.BATCH_BYTES):
             values = dict(zip(selected, zip(*batch, strict=True), strict=False))
-            texts: list[Iterable[str | None]] = []
-            for name, column in plan.columns.items():
-                report = partial(self._report_value, plan, name, values)
-                if isinstance(values[name][0], LargeValue):
-                    texts.append([await self._digest(column, values[name][0], report, digests)])
-                else:
-                    texts.append(await self._convert(column, values[name], report, as_printed=with_checksum))
+            sent: list[list[bytes]] = []
+            expected: list[list[bytes]] = []
+            for name in plan.columns:
+                texts, printed = await self._check_column(table, name, values)
+                if encode:
+                    sent.append(encode_column(texts))
+                    expected.append(sent[-1] if printed == texts else encode_column(printed))
             for name, survey in dates.items():
                 survey.add(values[name])
-            if with_checksum:
-                checksum.update(encode_rows(texts))
+            lines = join_fields(sent)
+            if table.with_checksum:
+                table.checksum.add_lines(lines if expected == sent else join_fields(expected))
             else:
-                checksum.rows += len(batch)
-            self.tracker.note = f"{plan.name}, {checksum.rows:,} rows"
+                table.checksum.rows += len(batch)
+            yield batch[0], lines
+            self.tracker.note = f"{plan.name}, {table.checksum.rows:,} rows"
             await asyncio.sleep(0)  # Let progress and Ctrl-C through.
         for name, survey in dates.items():
             for reason, message in survey.findings():
                 self.findings.add(reason, plan.name, name, message + _advice(reason, f"{plan.name}.{name}"))
             if survey.assumes_utc:
                 self._assumed_utc.append((plan.name, name))
-        return checksum, digests
+        table.checked = True
 
     def report_time_zone(self) -> None:
         """Add one notice for all checked columns in which a time without an offset became an instant."""
@@ -103,10 +133,14 @@ class Check:
         key = {name: batch[name][position] for name in plan.source.key}
         self.findings.add(reason, plan.name, column, message + _advice(reason, f"{plan.name}.{column}"), key)
 
-    async def _convert(
-        self, column: TargetColumn, values: Sequence[Value | None], report: _Report, *, as_printed: bool
-    ) -> Iterable[str | None]:
-        """Return the texts of one column of a batch, with None in place of a rejected value."""
+    async def _check_column(self, table: TableResult, name: str, batch: _Columns) -> tuple[_Texts, _Texts]:
+        """Return one column's texts to send, and those that PostgreSQL will print. A rejected value becomes None."""
+        column, values = table.plan.columns[name], batch[name]
+        report = partial(self._report_value, table.plan, name, batch)
+        texts: _Texts
+        if isinstance(values[0], LargeValue):
+            texts = [await self._digest(column, values[0], report, table.digests)]
+            return texts, texts
         if column.not_null and not all(values):
             for position, value in enumerate(values):
                 if value is None:
@@ -115,9 +149,10 @@ class Check:
             texts = convert_column(column.type.without_rounding(), values)
         except ConversionError:
             texts = list(_convert_each(column.type, values, report))
-        if column.type.validated_by_server or (as_printed and column.type.parsed_by_server):
-            return await self._parse_on_server(column.type, list(texts), report)
-        return texts
+        if column.type.validated_by_server or (table.with_checksum and column.type.parsed_by_server):
+            texts = list(texts)
+            return texts, await self._parse_on_server(column.type, texts, report)
+        return texts, texts
 
     async def _parse_on_server(self, kind: ColumnType, texts: list[str | None], report: _Report) -> list[str | None]:
         distinct = [text for text in set(texts) if text is not None]

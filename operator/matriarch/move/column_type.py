@@ -56,6 +56,11 @@ class ColumnType:
         return self.parsed_by_server and (self.domain or self.name not in ("float4", "float8"))
 
     @property
+    def may_run_user_code(self) -> bool:
+        """Whether parsing a value could call a function of the application, or lock a table for its row type."""
+        return self.domain or self.name.startswith("custom:") or bool(self.element and self.element.may_run_user_code)
+
+    @property
     def takes_unit(self) -> bool:
         return (self.element or self).name in (*DATETIME_TYPES, "interval")
 

@@ -7,35 +7,40 @@ from dataclasses import dataclass, field
 from typing import Any
 
 # Exactly the characters that COPY TO escapes, so that a row has the same bytes in both directions.
-_ESCAPES = (("\\", "\\\\"), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"), ("\b", "\\b"), ("\f", "\\f"), ("\v", "\\v"))
+_ESCAPES = {b"\\": rb"\\", b"\n": rb"\n", b"\r": rb"\r", b"\t": rb"\t", b"\b": rb"\b", b"\f": rb"\f", b"\v": rb"\v"}
 
 
 def encode_rows(columns: Iterable[Iterable[str | None]]) -> bytes:
     """Encode one or more rows, given column by column. No value may contain NUL."""
-    lines = list(map("\t".join, zip(*map(_escape, columns), strict=True)))
-    lines.append("")
-    return "\n".join(lines).encode()
+    return join_lines(join_fields(map(encode_column, columns)))
 
 
-def escape_text(text: str) -> str:
-    for character, escape in _ESCAPES:
-        if character in text:
-            text = text.replace(character, escape)
-    return text
-
-
-def _escape(column: Iterable[str | None]) -> list[str]:
+def encode_column(column: Iterable[str | None]) -> list[bytes]:
+    """Return the field of each value. Escaping a whole column at once is faster than escaping each value."""
     values: list[Any] = list(column)
     has_nulls = not all(values) and None in values
-    # Escaping a whole column at once is faster than escaping each value.
     texts = [value or "" for value in values] if has_nulls else values
-    joined = "\0".join(texts)
-    escaped = escape_text(joined)
-    if escaped is not joined:
-        texts = escaped.split("\0")
+    fields = escape_text("\0".join(texts)).split(b"\0")
     if has_nulls:
-        return ["\\N" if value is None else text for value, text in zip(values, texts, strict=True)]
-    return texts
+        return [rb"\N" if value is None else text for value, text in zip(values, fields, strict=True)]
+    return fields
+
+
+def escape_text(text: str) -> bytes:
+    data = text.encode()
+    for character, escape in _ESCAPES.items():
+        if character in data:
+            data = data.replace(character, escape)
+    return data
+
+
+def join_fields(columns: Iterable[list[bytes]]) -> list[bytes]:
+    """Return each row's line, without its line break."""
+    return list(map(b"\t".join, zip(*columns, strict=True)))
+
+
+def join_lines(lines: list[bytes]) -> bytes:
+    return b"\n".join([*lines, b""])
 
 
 @dataclass(slots=True)
@@ -56,5 +61,8 @@ class Checksum:
             lines[0] = b"".join([*self._partial_line, lines[0]])
             self._partial_line.clear()
         self._partial_line.append(rest)
+        self.add_lines(lines)
+
+    def add_lines(self, lines: list[bytes]) -> None:
         self.rows += len(lines)
         self.total += sum(map(hash, lines))

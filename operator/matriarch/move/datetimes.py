@@ -159,7 +159,7 @@ class _TimeReader:
 
 
 def convert_uniform(target: ColumnType, stored_as: type, values: Sequence[Any]) -> Iterable[str] | None:
-    """Convert lazily for a `timestamp(3)`, or return None unless all values are valid and in one of Prisma's forms."""
+    """Convert for a `timestamp(3)`, or return None unless all values are valid and in one of Prisma's forms."""
     if stored_as is int and target.rules.unit in (None, Unit.MILLISECONDS):
         valid = _MILLISECONDS if target.rules.unit else USUAL_MILLISECONDS
         return map(_from_milliseconds, values) if min(values) in valid and max(values) in valid else None
@@ -172,7 +172,9 @@ def convert_uniform(target: ColumnType, stored_as: type, values: Sequence[Any]) 
         list(map(datetime.fromisoformat, values))
     except ValueError:  # such as 30 February
         return None
-    return (f"{value[:10]} {value[11:19]}{value[19:23].rstrip('.0')}" for value in values)
+    for ending in (".000+00:00", "00+00:00", "0+00:00", "+00:00"):  # PostgreSQL prints no trailing zeros.
+        joined = joined.replace(ending, "")
+    return joined.replace("T", " ").splitlines()
 
 
 def _from_milliseconds(value: int) -> str:

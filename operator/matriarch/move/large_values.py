@@ -67,7 +67,7 @@ def encode_large_row(types: Sequence[ColumnType], row: Row) -> Iterator[bytes]:
             yield b"\\\\x"
             yield from (piece.hex().encode() for piece in value.pieces())
         else:
-            yield from (escape_text(piece).encode() for piece in _text_pieces(value))
+            yield from map(escape_text, _text_pieces(value))
         yield b"\t" if position < len(types) else b"\n"
 
 

@@ -27,7 +27,7 @@ from matriarch.move.target import TargetTable
 from matriarch.move.values import LargeValue
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
-_BATCH_BYTES = 128 << 10
+BATCH_BYTES = 128 << 10
 
 # Each query returns the statement that removes an obstacle to the load, and the statement that restores it.
 _FOREIGN_KEYS = """
@@ -89,28 +89,29 @@ async def prepare_tables(session: Session, tables: Sequence[TargetTable], *, dis
     return [restore for _, restore in reversed(steps)]
 
 
-async def copy_table(session: Session, source: Source, plan: TablePlan, tracker: ProgressTracker) -> int:
-    """Copy the table's rows, and return how many PostgreSQL stored. Raises Refused if a row violates a constraint."""
+async def encode_table(source: Source, plan: TablePlan, tracker: ProgressTracker) -> AsyncIterator[bytes]:
+    """Yield the COPY text of a table that has passed the check."""
     types = [column.type for column in plan.columns.values()]
+    rows = 0
+    for batch in plan.read_batches(source, BATCH_BYTES):
+        if LargeValue in map(type, batch[0]):
+            for piece in encode_large_row(types, batch[0]):
+                yield piece
+        else:
+            yield encode_rows(map(convert_column, types, zip(*batch, strict=True)))
+        rows += len(batch)
+        tracker.note = f"{plan.name}, {rows:,} rows"
+        await asyncio.sleep(0)  # Let progress and Ctrl-C through.
 
-    async def chunks() -> AsyncIterator[bytes]:
-        rows = 0
-        for batch in plan.read_batches(source, _BATCH_BYTES):
-            if LargeValue in map(type, batch[0]):
-                for piece in encode_large_row(types, batch[0]):
-                    yield piece
-            else:
-                yield encode_rows(map(convert_column, types, zip(*batch, strict=True)))
-            rows += len(batch)
-            tracker.note = f"{plan.name}, {rows:,} rows"
-            await asyncio.sleep(0)  # Let progress and Ctrl-C through.
 
+async def copy_table(session: Session, source: Source, plan: TablePlan, text: AsyncIterator[bytes]) -> int:
+    """Copy the table's rows, and return how many PostgreSQL stored. Raises Refused if a row violates a constraint."""
     try:
         status = await session.copy_to_table(
             plan.target.name,
             schema_name=plan.target.schema,
             columns=plan.target_columns,
-            source=chunks(),
+            source=text,
             freeze=not plan.target.partitioned,  # Saves the first vacuum from rewriting every page.
         )
     except (asyncpg.IntegrityConstraintViolationError, asyncpg.DataError) as error:
@@ -124,7 +125,7 @@ def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan)
     line = re.search(r", line (\d+)", details.get("context", ""))
     row = "a row"
     if line:
-        rows = chain.from_iterable(plan.read_batches(source, _BATCH_BYTES))
+        rows = chain.from_iterable(plan.read_batches(source, BATCH_BYTES))
         values = dict(zip(plan.selected_columns, next(islice(rows, int(line[1]) - 1, None), ()), strict=False))
         row = f"the row {format_key({name: values.get(name) for name in plan.source.key})}"
     cause = f"constraint {details['constraint_name']}" if "constraint_name" in details else type(error).__name__

@@ -54,6 +54,23 @@ class TablePlan:
     def is_migration_history(self) -> bool:
         return _OTHER_HISTORY.fullmatch(self.name) is not None
 
+    @property
+    def is_parsed_by_server(self) -> bool:
+        return any(column.type.parsed_by_server for column in self.columns.values())
+
+    @property
+    def allows_single_pass(self) -> bool:
+        """Whether rows may be loaded before the check has ended.
+
+        A rollback must leave no trace, but a default or a trigger could advance a sequence. The check also parses
+        values in a second session, which must never wait for the load's locks.
+        """
+        moved = set(self.target_columns)
+        return not self.target.partition_triggers and not any(
+            column.type.may_run_user_code or (column.has_default and not column.generated and column.name not in moved)
+            for column in self.target.columns
+        )
+
     def read_batches(self, source: Source, batch_bytes: int) -> Iterator[list[Row]]:
         return source.read_batches(
             self.source,

@@ -4,15 +4,20 @@ All reads come from one snapshot of the source, and all writes go into one trans
 verification. An interrupted move therefore leaves no rows behind. A table that already holds exactly the source's rows
 is not written, so a finished move can also be run again. A schema that the move derives is created in the same
 transaction.
+
+Empty tables are loaded in a single pass: each batch is sent as soon as it has passed the check, so the server stores it
+while the next one is converted. A problem rolls the load back, and the check continues alone. If the target has rows,
+or a rollback could leave a trace, the whole check comes first and the load reads the source again.
 """
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import shlex
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -24,10 +29,9 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Server, Session
+from matriarch.engines.postgresql.server import CONNECT_TIMEOUT, Server, Session
 from matriarch.move import load, target
-from matriarch.move.check import Check, Digests
-from matriarch.move.copy_format import Checksum
+from matriarch.move.check import Check, TableResult
 from matriarch.move.findings import Findings, Notice, Problem
 from matriarch.move.options import Options
 from matriarch.move.plan import HISTORY_TABLES, TablePlan, plan_move
@@ -35,6 +39,7 @@ from matriarch.move.schema.create import create_schema
 from matriarch.move.source import Source
 
 _SERVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
+_NO_IDLE_TIMEOUT = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'"
 
 
 class Outcome(enum.StrEnum):
@@ -42,15 +47,6 @@ class Outcome(enum.StrEnum):
     ALREADY_MOVED = "AlreadyMoved"
     CHECK_PASSED = "CheckPassed"
     CHECK_FAILED = "CheckFailed"
-
-
-@dataclass(slots=True)
-class TableResult:
-    plan: TablePlan
-    checksum: Checksum  # of the source
-    digests: Digests
-    already_present: bool
-    verified: bool
 
 
 @dataclass(slots=True)
@@ -66,12 +62,14 @@ async def move_database(
 ) -> MoveResult:
     """Move the rows unless the check adds problems to `findings`. Raises Refused, Unavailable or Corrupt."""
     session = await _connect(server)
-    try:
-        return await _Move(source, server, session, options, findings, tracker).run(_schema(server))
-    except _SERVER_ERRORS as error:
-        raise _explain(error, server) from None
-    finally:
-        session.terminate()  # Rolls back an open transaction.
+    with ExitStack() as sessions:
+        sessions.callback(session.terminate)  # Rolls back an open transaction.
+        check = Check(source, session, findings, tracker)
+        move = _Move(source, server, session, sessions, check, options, findings, tracker)
+        try:
+            return await move.run(_schema(server))
+        except _SERVER_ERRORS as error:
+            raise _explain(error, server) from None
 
 
 async def target_has_rows(server: Server) -> bool:
@@ -117,11 +115,17 @@ def _explain(error: Exception, server: Server) -> MatriarchError:
     )
 
 
+class _ProblemsFoundError(Exception):
+    """The check has found problems during the load."""
+
+
 @dataclass(slots=True)
 class _Move:
     source: Source
     server: Server
     session: Session
+    sessions: ExitStack
+    check: Check
     options: Options
     findings: Findings
     tracker: ProgressTracker
@@ -135,13 +139,15 @@ class _Move:
                 await create_schema(self.session, self.source, schema, self.options, self.findings, self.tracker)
         with self._phase("check"):
             await self._check(schema)
+        pending = [table for table in result.tables if not table.already_present]
+        if not self.findings.problems and not self.options.check_only:
+            await self._write(pending)
+        self.check.report_time_zone()
         if self.findings.problems:
             return result
         if self.options.check_only:
             result.outcome = Outcome.CHECK_PASSED
         else:
-            pending = [table for table in result.tables if not table.already_present]
-            await self._write(pending)
             present = any(table.checksum.rows for table in result.tables)
             result.outcome = Outcome.ALREADY_MOVED if present and not pending else Outcome.MOVED
         result.source_changed = self.source.release_snapshot()
@@ -152,7 +158,7 @@ class _Move:
         self.tracker.step(name)
         started = time.monotonic()
         yield
-        self.result.seconds[name] = time.monotonic() - started
+        self.result.seconds[name] = self.result.seconds.get(name, 0) + time.monotonic() - started
 
     async def _check(self, schema: str) -> None:
         targets = await target.read_tables(self.session, schema)
@@ -163,24 +169,50 @@ class _Move:
                 reason="SchemaMissing",
             )
         plans = plan_move(self.source.read_tables(), targets, self.options, self.findings)
-        check = Check(self.source, self.session, self.findings, self.tracker)
+        await self.check.check_currency(plans, self.server)
+        occupied = {plan.name for plan in plans if await target.has_rows(self.session, plan.target)}
         for plan in plans:
-            occupied = await target.has_rows(self.session, plan.target)
+            await in_thread(partial(self.check.check_constraints, plan, plans))
+        single_pass = not occupied and await self._prepare_single_pass(plans)
+        for plan in plans:
             verify = self._verifies(plan) and not self.options.check_only
-            checksum, digests = await check.check_values(plan, with_checksum=verify or occupied)
-            await in_thread(partial(check.check_constraints, plan, plans))
-            present = await self._compare_existing_rows(plan, checksum, digests) if occupied else checksum.rows == 0
-            self.result.tables.append(TableResult(plan, checksum, digests, already_present=present, verified=present))
-        check.report_time_zone()
-        await check.check_currency(plans, self.server)
+            table = TableResult(plan, with_checksum=verify or plan.name in occupied)
+            self.result.tables.append(table)
+            if single_pass and self.source.has_rows(plan.name):
+                continue
+            await self.check.check_values(table)
+            present = await self._compare_existing_rows(table) if plan.name in occupied else table.checksum.rows == 0
+            table.already_present = table.verified = present
+
+    async def _prepare_single_pass(self, plans: list[TablePlan]) -> bool:
+        """Return whether the values can be checked during the load. COPY occupies a session, so that may need two."""
+        if self.options.check_only or self.findings.problems or not all(plan.allows_single_pass for plan in plans):
+            return False
+        if not any(plan.is_parsed_by_server for plan in plans):
+            return True
+        await self._begin()  # A pooler must not serve both sessions with its only connection.
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT):
+                second = await _connect(self.server)
+        except (MatriarchError, TimeoutError):  # such as the role's connection limit
+            return False
+        self.sessions.callback(second.terminate)
+        await second.execute(_NO_IDLE_TIMEOUT)
+        self.check.session = second
+        return True
+
+    async def _begin(self) -> None:
+        if not self.session.is_in_transaction():
+            await self.session.execute("BEGIN")
 
     def _verifies(self, plan: TablePlan) -> bool:
         """Rows that pass through the triggers of partitions are always read back."""
         return self.options.verify or (plan.target.partition_triggers and not self.options.disable_triggers)
 
-    async def _compare_existing_rows(self, plan: TablePlan, expected: Checksum, digests: Digests) -> bool:
+    async def _compare_existing_rows(self, table: TableResult) -> bool:
         """Return whether the target's table equals the source's, and report it if not."""
-        found = await target.read_checksum(self.session, plan.target, plan.columns.values(), digests)
+        plan, expected = table.plan, table.checksum
+        found = await target.read_checksum(self.session, plan.target, plan.columns.values(), table.digests)
         if found == expected:
             return True
         if plan.replace:
@@ -197,16 +229,32 @@ class _Move:
         return False
 
     async def _write(self, pending: list[TableResult]) -> None:
-        if not self.session.is_in_transaction():
-            await self.session.execute("BEGIN")
+        """Load the tables and commit, unless the rest of the check finds problems."""
+        await self._begin()
         if pending:
             oids = await load.tables_read_by_load(self.session, [table.plan.target for table in pending])
-            async with all_rows_visible(self.session, oids):
-                await self._load(pending)
+            try:
+                async with all_rows_visible(self.session, oids):
+                    await self._load(pending)
+            except (_ProblemsFoundError, Refused) as error:
+                if isinstance(error, Refused) and error.reason != "RowRejected":
+                    raise
+                # The check's list of all problems is more useful than the first row that the server rejected.
+                await self.session.execute("ROLLBACK")
+                await self._finish_check()
+                if self.findings.problems:
+                    return
+                raise
         with self._phase("commit"):
             for table in self.result.tables:
                 await load.advance_sequences(self.session, self.source, table.plan)
             await self.session.execute("COMMIT")
+
+    async def _finish_check(self) -> None:
+        with self._phase("check"):
+            for table in self.result.tables:
+                if not table.checked:
+                    await self.check.check_values(table)
 
     async def _load(self, tables: list[TableResult]) -> None:
         plans = [table.plan for table in tables]
@@ -224,8 +272,7 @@ class _Move:
                 self.session, [plan.target for plan in plans], disable_triggers=self.options.disable_triggers
             )
             for table in tables:
-                if await load.copy_table(self.session, self.source, table.plan, self.tracker) != table.checksum.rows:
-                    raise _differs(table.plan)
+                await self._copy(table)
         with self._phase("constraints"):
             # A small sample is enough to plan the validation of the keys. Autovacuum takes a full one after the commit.
             await self.session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {identifiers}")
@@ -235,6 +282,18 @@ class _Move:
             with self._phase("verify"):
                 for table in to_verify:
                     await self._verify(table)
+
+    async def _copy(self, table: TableResult) -> None:
+        plan = table.plan
+        if table.checked:
+            text = load.encode_table(self.source, plan, self.tracker)
+        else:
+            text = self.check.check_and_encode(table)
+        rows = await load.copy_table(self.session, self.source, plan, text)
+        if self.findings.problems:
+            raise _ProblemsFoundError
+        if rows != table.checksum.rows or not table.checked:
+            raise _differs(plan)
 
     async def _verify(self, table: TableResult) -> None:
         self.tracker.note = table.plan.name

@@ -263,6 +263,9 @@ class Source:
     def collation(self, table: str, column: str) -> str:
         return self._connection.column_metadata("main", table, column)[1].upper()
 
+    def has_rows(self, table: str) -> bool:
+        return bool(self._value(f"SELECT 1 FROM {quote(table)} NOT INDEXED LIMIT 1"))  # noqa: S608
+
     def has_nonzero(self, table: str, column: str) -> bool:
         return bool(self._value(f"SELECT 1 FROM {quote(table)} WHERE {quote(column)} <> 0 LIMIT 1"))  # noqa: S608
 

@@ -77,7 +77,7 @@ def move(
 ) -> None:
     """Copy the rows of a SQLite database into PostgreSQL.
 
-    Every value is checked first, and either all rows are moved or none. Exits with 1 if the check finds a problem, or
+    Every value is checked, and either all rows are moved or none. Exits with 1 if the check finds a problem, or
     if the source was written to during the move.
     """
     from matriarch.cli.standalone import move as standalone

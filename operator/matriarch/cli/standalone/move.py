@@ -160,7 +160,7 @@ async def _deploy_migrations(
         elif (await read_plan(database, files)).pending:
             raise Refused(
                 "--check writes nothing, but it needs the schema, and migrations are pending. Deploy them with "
-                "`matriarch migrate deploy`, or omit --check: the move runs the same check before it writes rows.",
+                "`matriarch migrate deploy`, or omit --check: the move runs the same check before it commits.",
                 reason="SchemaMissing",
             )
 

@@ -7,8 +7,9 @@ from typing import Any
 
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, printable
+from matriarch.move.check import TableResult
 from matriarch.move.findings import Finding, Findings, format_key, shorten_key
-from matriarch.move.run import MoveResult, Outcome, TableResult
+from matriarch.move.run import MoveResult, Outcome
 
 _SHOWN_KEYS = 10  # per finding
 
