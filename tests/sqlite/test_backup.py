@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
+import itertools
 import sqlite3
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,13 +21,14 @@ from matriarch.engines.postgresql import job_handlers
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, JobSpec, VerifyTask
-from matriarch.repository import catalog, expire, ownership
+from matriarch.repository import catalog, expire, ownership, pipeline
 from matriarch.repository.spec import ClusterIdentity, LocalStore, Retention, StoreSpec
 from tests.sqlite.support import NOTES, Project, application, crash_after, execute, query
 
 pytestmark = pytest.mark.core
 
 CLUSTER = ClusterIdentity(namespace="prod", name="notes", uid="uid-1")
+SEVERAL_CHUNKS = "CREATE TABLE photo AS SELECT randomblob(5000000) AS noise, zeroblob(5000000) AS sky"
 
 
 def round_trip(project: Project) -> Path:
@@ -156,6 +160,36 @@ def test_plaintext_copy_never_has_a_name_and_cancelling_leaves_nothing(project: 
         project.backup(tracker=Cancelling(), stop=stop)
     assert caught.value.reason == Reason.CANCELLED
     assert {entry.key for entry in project.store.list("")} <= {"owner.json"}
+
+
+def test_chunks_that_were_compressed_apart_are_one_plain_gzip_file(project: Project) -> None:
+    execute(project.database, SEVERAL_CHUNKS)
+    stored = project.store.get(project.backup(task=BackupTask(encryption=False)).body.object.path)
+    assert stored is not None
+    assert gzip.decompress(stored)[100:] == project.database.read_bytes()[100:]  # The header counts changes.
+
+
+@pytest.mark.parametrize("error", [MemoryError, Unavailable], ids=["worker-fails", "cancelled"])
+def test_interrupted_compression_leaves_no_object_and_no_thread(
+    project: Project, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    stop, calls, deflate = StopFlag(), itertools.count(), pipeline._deflate_blocks
+
+    def interrupt_second_chunk(chunk: bytes) -> bytes:
+        if next(calls) == 1:
+            if error is MemoryError:
+                raise MemoryError
+            stop.set()
+        return deflate(chunk)
+
+    execute(project.database, SEVERAL_CHUNKS)
+    monkeypatch.setattr(pipeline, "_deflate_blocks", interrupt_second_chunk)
+    threads = set(threading.enumerate())
+    with pytest.raises(error):
+        project.backup(stop=stop)
+    assert set(threading.enumerate()) <= threads
+    assert [entry.key for entry in project.store.list("")] == ["owner.json"]
+    assert list(project.store.unfinished()) == []
 
 
 def test_retry_of_a_named_backup_returns_the_same_backup(project: Project) -> None:

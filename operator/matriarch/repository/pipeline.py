@@ -11,7 +11,9 @@ every byte would cost a tenth of a backup's time.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+import struct
+from collections.abc import Iterable, Iterator
+from contextlib import closing
 from types import TracebackType
 from typing import Literal, Self
 
@@ -21,10 +23,12 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.workers import map_ahead
 from matriarch.repository.crypto.format import CHUNK_LOG2, Header, Opener, Sealer
 from matriarch.repository.crypto.keys import Dek
 from matriarch.repository.manifest_body import DataObject, Encryption, Section
-from matriarch.repository.stores.base import Store
+from matriarch.repository.parallel_sha256 import CheckpointedSha256
+from matriarch.repository.stores.base import Store, read_head
 
 CHUNK = 1 << 20  # bytes of text
 
@@ -58,6 +62,10 @@ class TextDigest:
 _LEVEL = 1  # isal level 1 is 5 times as fast as zlib level 1 at a similar ratio (docs/decisions/backup-engine.md)
 _PIECE = 1 << 20
 _SLICE = 256 << 10  # bytes per compression call; 64 KiB was 10% slower and 1 MiB no faster
+_HEADER = 1 << 20  # Bytes to read, enough for any object header.
+_THREADS = 2
+_GZIP_HEADER = b"\x1f\x8b\x08\0\0\0\0\0\0\xff"  # RFC 1952: deflate, without a name or a time
+_LAST_BLOCK = b"\x03\0"  # RFC 1951: an empty final block
 
 
 class Packer:
@@ -79,7 +87,7 @@ class Packer:
         self._deflate = isal_zlib.compressobj(_LEVEL, wbits=31) if codec == "gzip" else None
         self._sealer: Sealer | None = None
         self._object_id: str | None = None
-        self._text, self._stored = TextDigest(), hashlib.sha256()
+        self._text, self._stored = TextDigest(), CheckpointedSha256()
         self.text_size = self.stored_size = 0
         self._sections: list[Section] = []
         self._upload = store.upload(path, estimate=estimate, part=part)
@@ -108,6 +116,23 @@ class Packer:
             self._seal(self._deflate.compress(part) if self._deflate is not None else bytes(part))
         self.text_size += len(view)
 
+    def write_all(self, chunks: Iterable[bytes]) -> None:
+        """Write the whole content, in place of any call to `write`. Other threads compress the chunks."""
+        assert not self.text_size
+        if self._deflate is None:
+            for chunk in chunks:
+                self.write(chunk)
+            return
+        self._deflate, crc = None, 0
+        self._seal(_GZIP_HEADER)
+        with closing(map_ahead(lambda chunk: (chunk, _deflate_blocks(chunk)), chunks, _THREADS)) as compressed:
+            for chunk, blocks in compressed:
+                crc = isal_zlib.crc32(chunk, crc)
+                self._text.update(chunk)
+                self.text_size += len(chunk)
+                self._seal(blocks)
+        self._seal(_LAST_BLOCK + struct.pack("<II", crc, self.text_size % 2**32))
+
     def end_section(self, kind: Literal["roles", "create", "database"], database: str | None = None) -> None:
         """Record the text written since the previous section as one section."""
         offset = self._sections[-1].offset + self._sections[-1].size if self._sections else 0
@@ -135,6 +160,12 @@ class Packer:
             chunk_log2=CHUNK_LOG2 if self._sealer is not None else None,
         )
 
+    def read_back(self, store: Store, tracker: ProgressTracker, stop: StopFlag) -> None:
+        """Do what `check_stored` does for the finished object, but in several threads."""
+        with store.read(self._path) as pieces:
+            if not self._stored.matches(tracked(pieces, tracker, stop), _THREADS):
+                raise _wrong_digest(self._path)
+
     def _seal(self, data: bytes) -> None:
         if self._sealer is None:
             self._store(data)
@@ -147,6 +178,20 @@ class Packer:
             self._stored.update(data)
             self.stored_size += len(data)
             self._upload.write(data)
+
+
+def _deflate_blocks(chunk: bytes) -> bytes:
+    """Return deflate blocks that end on a byte boundary and are not final, so that another chunk's can follow."""
+    deflate = isal_zlib.compressobj(_LEVEL, wbits=-15)
+    return deflate.compress(chunk) + deflate.flush(isal_zlib.Z_SYNC_FLUSH)
+
+
+def tracked(pieces: Iterable[bytes], tracker: ProgressTracker, stop: StopFlag) -> Iterator[bytes]:
+    """Pass the pieces on, and count them as progress. Raises Unavailable (Cancelled)."""
+    for piece in pieces:
+        stop.check()
+        yield piece
+        tracker.add(len(piece))
 
 
 def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str, object]) -> Iterator[bytes]:
@@ -196,18 +241,29 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         raise _corrupt(wanted, "its content does not match the manifest")
 
 
+def is_whole(store: Store, wanted: DataObject) -> bool:
+    """Return whether the stored object has the expected size and object id. Only its start is read."""
+    if store.size(wanted.path) != wanted.stored_size:
+        return False
+    if wanted.object_id is None:
+        return True
+    head = read_head(store, wanted.path, _HEADER)
+    length = int.from_bytes(head[16:20], "big")
+    return Header.parse(head[:length]).object_id == wanted.object_id
+
+
 def check_stored(store: Store, wanted: DataObject, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Read the object and compare its SHA-256, without decrypting it. Raises Corrupt (ObjectCorrupt, ObjectMissing)."""
     digest = hashlib.sha256()
     with store.read(wanted.path) as pieces:
-        for piece in pieces:
-            stop.check()
+        for piece in tracked(pieces, tracker, stop):
             digest.update(piece)
-            tracker.add(len(piece))
     if digest.hexdigest() != wanted.stored_sha256:
-        raise Corrupt(
-            f"The SHA-256 of the object {wanted.path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT
-        )
+        raise _wrong_digest(wanted.path)
+
+
+def _wrong_digest(path: str) -> Corrupt:
+    return Corrupt(f"The SHA-256 of the object {path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT)
 
 
 def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:

@@ -32,7 +32,7 @@ from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.manifest import FORMAT, OpenedManifest, object_context
 from matriarch.repository.manifest_body import Body, Details, Encryption, Origin, SqliteFile, SqliteTable
 from matriarch.repository.names import BackupName
-from matriarch.repository.pipeline import CHUNK, Packer, check_stored
+from matriarch.repository.pipeline import CHUNK, Packer, tracked
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings
 
@@ -155,10 +155,7 @@ def _store_copy(
     )
     with packer, ThreadPoolExecutor(1) as pool:
         inspection = pool.submit(_inspect, copy, request.path, request.stop)
-        while chunk := copy.file.read(CHUNK):
-            request.stop.check()
-            packer.write(chunk)
-            tracker.add(len(chunk))
+        packer.write_all(tracked(iter(lambda: copy.file.read(CHUNK), b""), tracker, request.stop))
         details, checked = inspection.result()
         try:
             stored = packer.finish()
@@ -170,7 +167,7 @@ def _store_copy(
 
     tracker.step("Verifying", bytes_total=stored.stored_size)
     try:
-        check_stored(store, stored, tracker, request.stop)
+        packer.read_back(store, tracker, request.stop)
     except MatriarchError:
         with contextlib.suppress(MatriarchError):
             marker.check()  # if another attempt took over, the object may be its own

@@ -11,6 +11,7 @@ import contextlib
 import errno
 import os
 import secrets
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -23,6 +24,7 @@ from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUplo
 
 _PART = ".part"
 _PIECE = 1 << 20
+_WRITEBACK = 8 << 20  # bytes
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
@@ -194,12 +196,19 @@ class _LocalUpload:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._fd = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         self._open = True
+        self._size = self._writeback_from = 0
 
     def write(self, data: bytes) -> None:
         with _explained(self._part):
             view = memoryview(data)
             while view:
                 view = view[os.write(self._fd, view) :]
+        self._size += len(data)
+        if sys.platform == "linux" and self._size - self._writeback_from >= _WRITEBACK:
+            # This advice starts writing dirty pages without waiting for them, which shortens the final fsync.
+            with contextlib.suppress(OSError):
+                os.posix_fadvise(self._fd, self._writeback_from, 0, os.POSIX_FADV_DONTNEED)
+            self._writeback_from = self._size
 
     def finish(self) -> None:
         with _explained(self._path):

@@ -122,9 +122,9 @@ def backup(
         if name is not None or store is None:
             usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
         if pgdata is not None:
-            from matriarch.cli.standalone.backups import physical
+            from matriarch.cli.standalone.backups import physical_backup
 
-            physical.backup(
+            physical_backup.backup(
                 url,
                 store,
                 pgdata,

@@ -1,4 +1,4 @@
-"""Take and restore physical backups without Kubernetes, on the machine that has the data directory."""
+"""Restore physical backups without Kubernetes, on the machine that has the data directory."""
 
 from __future__ import annotations
 
@@ -12,23 +12,19 @@ from matriarch.cli.standalone.context import (
     cluster_store,
     describe,
     format_progress,
-    open_backup_store,
     parse_store,
     read_keys,
     start_tracking,
 )
-from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.architecture import restore_warnings
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, Target
-from matriarch.engines.postgresql.basebackup import backup as engine
-from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.engines.postgresql.recovery import restore as physical_restore
 from matriarch.engines.postgresql.recovery.plan import early_end_message
-from matriarch.engines.postgresql.server import Server
 from matriarch.engines.postgresql.wal_archive import main as archive
 from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
@@ -41,55 +37,6 @@ from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-
-
-def backup(
-    url: str, store: str, pgdata: Path, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, jobs: int,
-    max_rate: int | None, level: int, max_increments: int | None, as_json: bool,
-) -> None:  # fmt: skip
-    stop, tracker = start_tracking(max_rate)
-
-    async def work() -> OpenedManifest:
-        keys = read_keys(key_files)
-        return await engine.backup(
-            PhysicalBackupRequest(
-                store=open_backup_store(parse_store(store, endpoint), stop),
-                server=Server.from_url(url),
-                pgdata=pgdata,
-                key=None if unencrypted or not keys else keys[0],
-                encryption=not unencrypted,
-                workers=jobs,
-                level=level,
-                max_increments=max_increments,
-                tracker=tracker,
-                stop=stop,
-            )
-        )
-
-    opened = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
-    body = opened.body
-    assert body.physical is not None
-    for warning in body.warnings:
-        note(f"warning: {warning}")
-    lineage = body.physical.lineage
-    if as_json:
-        show_json(describe(opened.manifest))
-    else:
-        show(body.file)
-        if lineage is not None and lineage.parent is not None:
-            note(
-                f"incremental backup {lineage.increments} since the full backup {lineage.full}; total data size "
-                f"{size(lineage.whole_size)}"
-            )
-        elif lineage is not None:
-            note(f"full: {lineage.because}")
-        note(
-            f"{body.physical.files} files, {size(body.size)} stored as {size(body.stored_size)}, WAL "
-            f"{body.physical.start_lsn} to {body.physical.stop_lsn} on timeline {body.physical.timeline}, "
-            f"pages: {body.physical.pages}"
-        )
-    if body.suspect:
-        raise SystemExit(Exit.DEGRADED)
 
 
 def restore(

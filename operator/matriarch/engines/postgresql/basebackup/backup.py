@@ -25,6 +25,7 @@ from matriarch.engines.postgresql.basebackup import wal
 from matriarch.engines.postgresql.basebackup.delta import (
     Delta,
     ParentFile,
+    balanced_pack_size,
     find_unchanged,
     plan_relation_delta,
     split_into_packs,
@@ -41,7 +42,6 @@ from matriarch.engines.postgresql.basebackup.request import PhysicalBackupReques
 from matriarch.engines.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
 from matriarch.engines.postgresql.basebackup.walk import Tree, walk
 from matriarch.engines.postgresql.databases import describe_largest
-from matriarch.engines.postgresql.dump.backup import is_whole
 from matriarch.engines.postgresql.origin import origin_of, require_system
 from matriarch.engines.postgresql.server import ServerFacts, Session, not_the_primary
 from matriarch.postgres.lsn import format_lsn
@@ -53,6 +53,7 @@ from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest
 from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption, Lineage, Physical
 from matriarch.repository.manifest_reader import wrap_for_store
 from matriarch.repository.names import BackupName
+from matriarch.repository.pipeline import is_whole
 from matriarch.repository.stores.base import Store, clock_warnings
 
 _SHOWN = 10  # Number of bad pages that the manifest's warnings name. The map lists all of them.
@@ -133,7 +134,8 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             request.tracker.step("Reading", bytes_total=plan.size)
             workers = PackWorkers(request, sealing, begun, session.is_closed)
             data = await in_thread(lambda: workers.read(packs(plan.whole)))
-            pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas)))
+            pack_size = balanced_pack_size(plan.deltas, request.workers)
+            pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
             request.tracker.step("Completing")
             # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
             # ends.

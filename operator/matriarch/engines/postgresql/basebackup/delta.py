@@ -16,6 +16,7 @@ within one WAL history of one database system, which `decide/backup/chain.py` en
 from __future__ import annotations
 
 import hashlib
+import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -31,6 +32,7 @@ from matriarch.engines.postgresql.basebackup.page_checksums import PAGE
 from matriarch.engines.postgresql.basebackup.safe_open import open_inside
 from matriarch.engines.postgresql.basebackup.wal_summaries import Changes, Pages
 
+_SMALLEST_PACK = 4 << 20  # bytes
 _NEARLY = 0.9  # If more than this fraction of a file's pages must be read, the whole file is read.
 
 
@@ -121,6 +123,13 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
     except FileNotFoundError:
         return None
     return digest.hexdigest() if done == size else None
+
+
+def balanced_pack_size(deltas: Iterable[Delta], workers: int) -> int:
+    """Return a pack size that gives each worker an equal share of the pages, unless they are very few. Pure."""
+    pages = sum(len(delta.pages) for delta in deltas)
+    rounds = max(1, math.ceil(pages * PAGE / PACK / workers))
+    return max(_SMALLEST_PACK, math.ceil(pages / (rounds * workers)) * PAGE)
 
 
 def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -45,7 +45,6 @@ from matriarch.repository.stores.base import Store
 _MAX_CANDIDATES = 5  # Number of newest backups to consider, each with its whole chain.
 _PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
 _AT_MOST = 900.0
-_EVERY = 0.5
 _SOON = 5.0
 _MIN_VERSION = 170000  # The first server version with summarize_wal.
 
@@ -176,6 +175,7 @@ async def _summaries(
 ) -> list[Path] | FullBackup:
     """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
     ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
+    pauses = _pauses()
     while True:
         stop.check()
         there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
@@ -201,7 +201,7 @@ async def _summaries(
             last, patience = now, time.monotonic() + _PATIENCE
         if time.monotonic() > min(patience, ends):
             return FullBackup(f"The server has not summarized {found} yet; check its log.")
-        await asyncio.sleep(_EVERY)
+        await asyncio.sleep(next(pauses))
 
 
 async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -> dict[str, str]:
@@ -211,6 +211,7 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
     shortly after that checkpoint, so this waits briefly for it.
     """
     ends = time.monotonic() + _SOON
+    pauses = _pauses()
     while True:
         there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
         late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
@@ -219,7 +220,15 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
         with translate_errors():
             if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
                 ends = 0.0
-        await asyncio.sleep(_EVERY)
+        await asyncio.sleep(next(pauses))
+
+
+def _pauses() -> Iterator[float]:
+    """Yield the seconds between polls. A checkpoint wakes the summarizer, so its file usually appears at once."""
+    pause = 0.01
+    while True:
+        yield pause
+        pause = min(pause * 1.5, 0.5)
 
 
 def _covered(summaries: Mapping[str, str]) -> dict[WalRange, str]:

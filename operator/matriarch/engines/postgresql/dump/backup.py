@@ -42,17 +42,15 @@ from matriarch.engines.postgresql.subprocesses import find_tool, tool_version
 from matriarch.jobs.spec import BackupTask, Prefer
 from matriarch.repository import catalog, manifest_reader, names, ownership
 from matriarch.repository.completion import Marker, complete, discard
-from matriarch.repository.crypto.format import SUITE, Header
+from matriarch.repository.crypto.format import SUITE
 from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest, object_context
-from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption
+from matriarch.repository.manifest_body import Body, Details, Encryption
 from matriarch.repository.manifest_reader import wrap_for_store
 from matriarch.repository.names import BackupName
-from matriarch.repository.pipeline import Packer
+from matriarch.repository.pipeline import Packer, is_whole
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings, read_head
-
-_HEADER = 1 << 20  # Bytes to read, enough for any object header.
+from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,17 +124,6 @@ def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None
 def all_objects_exist(store: Store, body: Body) -> bool:
     """Return whether the first object is the one that was written, and the others match in number and size."""
     return is_whole(store, body.object) and (body.beside is None or catalog.is_complete(store, Manifest(body, "")))
-
-
-def is_whole(store: Store, wanted: DataObject) -> bool:
-    """Return whether the stored object has the expected size and object id. Only its start is read."""
-    if store.size(wanted.path) != wanted.stored_size:
-        return False
-    if wanted.object_id is None:
-        return True
-    head = read_head(store, wanted.path, _HEADER)
-    length = int.from_bytes(head[16:20], "big")
-    return Header.parse(head[:length]).object_id == wanted.object_id
 
 
 async def _try(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:

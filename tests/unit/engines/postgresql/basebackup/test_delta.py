@@ -13,7 +13,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Corrupt
-from matriarch.engines.postgresql.basebackup.delta import Delta, ParentFile, plan_relation_delta, split_into_packs
+from matriarch.engines.postgresql.basebackup.delta import (
+    Delta,
+    ParentFile,
+    balanced_pack_size,
+    plan_relation_delta,
+    split_into_packs,
+)
 from matriarch.engines.postgresql.basebackup.file_map import Directory, File, FileMap, Pack, Piece, pack_runs, unpack
 from matriarch.engines.postgresql.basebackup.objects import Sealing
 from matriarch.engines.postgresql.basebackup.pack_plan import DataFile
@@ -333,3 +339,10 @@ def test_of_a_piece_of_which_nothing_is_wanted_nothing_is_written() -> None:
     file = File(path="x", size=PAGE, mtime=1, mode=0o600, pieces=())
     piece = Piece(pack=0, at=0, offset=0, size=PAGE, sha256="")
     assert spans(piece, Destination(file, PAGE, bits=b"\x00")) == []
+
+
+@pytest.mark.parametrize(("mebibytes", "expected"), [(0, []), (3, [3]), (80, [40, 40]), (132, [33, 33, 33, 33])])
+def test_two_workers_get_equal_shares_of_the_changed_pages(mebibytes: int, expected: list[int]) -> None:
+    deltas = [Delta(DataFile("base/1/2", 1 << 30, 0, 0o600), np.arange(mebibytes * 128, dtype=np.uint32), 1 << 30)]
+    packs = split_into_packs(deltas, balanced_pack_size(deltas, workers=2))
+    assert [part.length for (part,) in packs] == [size << 20 for size in expected]
