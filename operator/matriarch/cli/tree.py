@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import atexit
+import copy
 import functools
+import gc
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated, Any
 
@@ -26,6 +30,15 @@ class App(typer.Typer):
             rich_markup_mode=None,
             context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
         )
+
+    def __call__(self, **settings: Any) -> Any:
+        """Run the process's command line. Most commands are short, so the time to start and to exit matters."""
+        atexit.register(gc.freeze)  # The last collections would only free memory.
+        app = copy.copy(self)
+        # Typer builds a validator for every option of every command that it is given.
+        if invoked := [command for command in self.registered_commands if [command.name] == sys.argv[1:2]]:
+            app.registered_commands, app.registered_groups = invoked, []
+        return typer.Typer.__call__(app, **settings)
 
     def command(self, name: str | None = None, **settings: Any) -> Callable[[Any], Any]:
         return super().command(name, cls=_Command, **settings)
