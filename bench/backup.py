@@ -11,7 +11,7 @@ ratios of speed are above 1 where Matriarch is faster, and its ratios of size be
 `logical_vs_pgdump_alone` is our time over that of pg_dump to /dev/null. The WAL archive is measured by itself, on the
 PostgreSQL that ships (bench/walarchive.py), the peers' on the PostgreSQL that they know. barman-cloud encrypts nothing,
 and is measured once, as are the restores onto what is there (`--parts delta`, bench/delta.py) and incremental backups
-(`--parts incremental`, bench/incrementalpeers.py). Those are made of one PostgreSQL 17, with a table of at most 1 GB.
+(`--parts incremental`, bench/incrementalpeers.py). Those are made of one PostgreSQL 17, with a table of at most 2 GB.
 When something fails, `error` says what, beside the figures of what was measured before.
 """
 
@@ -77,6 +77,9 @@ def parser() -> argparse.ArgumentParser:
     made.add_argument("--jobs", type=positive, default=2, help="threads or processes of each")
     made.add_argument("--level", type=int, default=1, help="of zstd, ours and pgBackRest's")
     made.add_argument("--segments", type=positive, default=200, help="of WAL to archive")
+    made.add_argument(
+        "--blocks-only", action="store_true", help="incremental: compare only with repo-block, and restore nothing"
+    )
     made.add_argument("--json", action="store_true", help="nothing but JSON on stdout")
     return made
 
@@ -166,7 +169,7 @@ def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
             # Last: the programs of another PostgreSQL come first on the path from here on.
             with known.part("incremental"):
                 for size, some, ratios in incrementalpeers.measure(
-                    store, folder / "i", args.size, args.jobs, args.level
+                    store, folder / "i", args.size, args.jobs, args.level, args.blocks_only
                 ):
                     known.changed = size
                     known.runs.setdefault("incremental", []).extend(some)

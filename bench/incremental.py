@@ -42,7 +42,7 @@ from tests.postgres.pgbox import _ENTER
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_ROW = 235  # bytes of a row in its page
+_ROW = 200  # bytes of a row and its index entry
 _FILL = """CREATE TABLE orders AS SELECT i AS id, i % 10000 AS customer,
     'customer-' || i % 50000 || '@example.org' AS email,
     'Order number ' || i || ' of the ' || (ARRAY['red', 'green', 'blue', 'yellow'])[i % 4 + 1]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from bench.timed import Run
     from dev.s3 import S3Server
 
-LARGEST = 1.0  # GB: six backups and two restores, which are not to grow with what the other parts measure
+LARGEST = 2.0  # GB: six backups and two restores, which are not to grow with what the other parts measure
 TOUCHED = 2.0  # per cent of the table's stretches
 
 
@@ -74,7 +74,7 @@ def install(program: Path, root: Path, wrapper: Path) -> None:
 
 
 def measure(
-    store: S3Server, folder: Path, size: float, jobs: int, level: int
+    store: S3Server, folder: Path, size: float, jobs: int, level: int, blocks_only: bool
 ) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
     """Bytes of the server's files, the runs, and their figures: of the backups first, and then of the restores."""
     incremental.tools(folder / "bin")  # first on the path from here on, so before Debian 12's pgBackRest
@@ -85,6 +85,8 @@ def measure(
         "their-gz": ("pgBackRest gz default", ["--compress-type=gz"]),
         "their-zst": (f"pgBackRest zst {level} with blocks", zstd),
     }  # by their buckets
+    if blocks_only:
+        del peers["their-gz"]
     with incremental.filled(folder / "p", min(size, LARGEST)) as (server, rows):
         held = files_in(server.folder / "data")
         bed = Bed(server.folder, server.folder / "data", store, jobs, level)
@@ -105,11 +107,13 @@ def measure(
         incremental.change(server, rows, TOUCHED)
         some = all_of("incremental", "incr")
         yield held, [*full.values(), *some.values()], figures(full, some)
-        restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
-        check(restored)
-        shutil.rmtree(restored)
-        theirs = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
-        yield held, [restore, theirs], {"incremental_restore_vs_pgbackrest": round(theirs.seconds / restore.seconds, 2)}
+        if not blocks_only:
+            restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
+            check(restored)
+            shutil.rmtree(restored)
+            theirs = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
+            ratio = round(theirs.seconds / restore.seconds, 2)
+            yield held, [restore, theirs], {"incremental_restore_vs_pgbackrest": ratio}
     for bucket in ("ours", *peers):
         bed.emptied(bucket)
 
@@ -118,11 +122,12 @@ def figures(full: Mapping[str, Run], some: Mapping[str, Run]) -> dict[str, float
     """`some` are the incremental ones; of ours, of pgBackRest with its defaults, and with zstd and blocks."""
     if some["ours"].stored > full["ours"].stored / 2:
         raise DevError(f"the incremental backup stored {some['ours'].stored} bytes: that is a full one")
-    return {
-        "incremental_vs_pgbackrest": round(some["their-gz"].seconds / some["ours"].seconds, 2),
-        "incremental_vs_pgbackrest_zstd": round(some["their-zst"].seconds / some["ours"].seconds, 2),
+    ratios = {
         "incremental_size_ratio": round(some["ours"].stored / some["their-zst"].stored, 3),
         "incremental_size_vs_full": round(some["ours"].stored / full["ours"].stored, 3),
-        "pgbackrest_incremental_size_vs_full": round(some["their-gz"].stored / full["their-gz"].stored, 3),
-        "pgbackrest_zstd_incremental_size_vs_full": round(some["their-zst"].stored / full["their-zst"].stored, 3),
     }
+    for bucket, peer in (("their-gz", "pgbackrest"), ("their-zst", "pgbackrest_zstd")):
+        if bucket in some:
+            ratios[f"incremental_vs_{peer}"] = round(some[bucket].seconds / some["ours"].seconds, 2)
+            ratios[f"{peer}_incremental_size_vs_full"] = round(some[bucket].stored / full[bucket].stored, 3)
+    return ratios

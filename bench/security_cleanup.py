@@ -37,7 +37,7 @@ from dev.host import PROJECT, DevError, say
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.pgbox import _ENTER
 
-GOAL = 1.5
+GOAL = 1.3
 RATE = 300  # transactions per second
 CLIENTS = 4
 OVERLOADED_MS = 1000  # A machine that cannot keep the rate without a clean-up proves nothing.

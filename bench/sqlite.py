@@ -1,7 +1,7 @@
 """Compare SQLite backup, the move to PostgreSQL and migrations with Litestream, pgloader and Prisma's CLI in one run.
 
     python3 bench/sqlite.py                                  300 MB, some minutes; as root on Debian 12
-    python3 bench/sqlite.py --size-mb 3000 --no-peers        the memory check at ten times the size
+    python3 bench/sqlite.py --size-mb 3000 --no-peers --only backup verified-move      time and memory at 3 GB
 
 Runs from a fresh clone, and installs or builds what is missing. Every program is started as users start it, and its
 result is checked. Progress goes to stderr. The last line of stdout is a JSON object whose ratios are above 1 where
@@ -43,14 +43,14 @@ from dev import prisma, programs
 from dev.host import DevError, need_linux_root, run, say
 from dev.ports import free_port
 
-PARTS = ("backup", "move", "migrate")
+PARTS = ("backup", "move", "verified-move", "migrate")
 MIGRATIONS = 400
 MEMORY_GOAL_MIB = 128
 COMPARISONS = {
     "backup_vs_litestream": ("Matriarch backup", "Litestream snapshot", 1.5),
     "restore_vs_litestream": ("Matriarch restore", "Litestream restore", 1.5),
     "move_vs_pgloader": ("Matriarch move, no verification", "pgloader", 2.0),
-    "verified_move_vs_pgloader": ("Matriarch move", "pgloader", 1.0),
+    "verified_move_vs_pgloader": ("Matriarch move", "pgloader", 1.5),
     "migrate_vs_prisma": ("Matriarch migrate deploy", "Prisma migrate deploy", 2.0),
 }
 """Each ratio with our run, the peer's run and the goal."""
@@ -90,9 +90,10 @@ class Benchmark:
             self._measure("Litestream restore", litestream, "restore", "-o", restored, f"file://{store}")
             self._check_restore("Litestream snapshot", store, restored)
 
-    def move(self, port: int) -> None:
+    def move(self, port: int, *, also_unverified: bool) -> None:
         source = f"file:{self.database}"
-        for name, flags in (("Matriarch move, no verification", ["--no-verify"]), ("Matriarch move", [])):
+        unverified = [("Matriarch move, no verification", ["--no-verify"])] if also_unverified else []
+        for name, flags in (*unverified, ("Matriarch move", [])):
             with self._move_target(name, port) as url:
                 self._matriarch(name, "move", "--from", source, "--to", url, *flags)
         if self.with_peers:
@@ -190,14 +191,15 @@ def _migration_target(name: str, port: int, tables: int) -> Iterator[str]:
 
 
 def run_parts(benchmark: Benchmark, parts: Sequence[str], size: int) -> None:
-    if "backup" in parts or "move" in parts:
+    moves = "move" in parts or "verified-move" in parts
+    if "backup" in parts or moves:
         benchmark.generate(size)
     if "backup" in parts:
         benchmark.backup()
-    if "move" in parts or "migrate" in parts:
+    if moves or "migrate" in parts:
         with _postgres(benchmark.folder / "postgres") as port:
-            if "move" in parts:
-                benchmark.move(port)
+            if moves:
+                benchmark.move(port, also_unverified="move" in parts)
             if "migrate" in parts:
                 benchmark.migrate(port)
 
@@ -226,7 +228,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
         prog="bench/sqlite.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--size-mb", type=positive, default=300, help="minimum size of the SQLite file; default: 300")
-    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="backup includes the restore")
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        choices=PARTS,
+        default=PARTS,
+        help="backup includes the restore; move runs with and without verification",
+    )
     parser.add_argument("--no-peers", action="store_true", help="measure only Matriarch")
     args = parser.parse_args(arguments)
     load = os.getloadavg()[0]

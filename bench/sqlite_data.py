@@ -66,6 +66,13 @@ TOTALS = (
 
 _PROJECTS_PER_USER, _FILES_PER_PROJECT, _EVENTS_PER_USER = 4, 20, 80
 _USERS_PER_TRANSACTION = 100
+_GENERATED_BYTES = 50_000_000  # at most; SQLite copies these rows to fill a larger file
+_COPIES = {
+    "User": ":n || substr(id, 4), :n || substr(email, 4), name, isAdmin, settings, createdAt",
+    "Project": ":n || substr(id, 4), name, budget, :n || substr(ownerId, 4), createdAt",
+    "ProjectFile": ":n || substr(id, 4), path, content, size, digest, :n || substr(projectId, 4), updatedAt",
+    "Event": "NULL, kind, duration, :n || substr(userId, 4), createdAt",
+}
 
 
 def write_database(path: Path, size: int) -> None:
@@ -73,12 +80,21 @@ def write_database(path: Path, size: int) -> None:
     rows = _Rows(random.Random(1))
     with contextlib.closing(apsw.Connection(str(path))) as db:
         db.execute("PRAGMA journal_mode = off; PRAGMA synchronous = off; PRAGMA cache_size = -200000").fetchall()
+        db.execute("PRAGMA temp_store = memory")
         db.execute(SQLITE_SCHEMA)
-        while path.stat().st_size < size:
+        while path.stat().st_size < min(size, _GENERATED_BYTES):
             with db:
                 for _ in range(_USERS_PER_TRANSACTION):
                     for table, row in rows.of_next_user():
                         db.execute(f'INSERT INTO "{table}" VALUES ({", ".join("?" * len(row))})', row)
+        counts = {table: db.execute(f'SELECT count(*) FROM "{table}"').get for table in _COPIES}
+        copies = 0
+        while path.stat().st_size < size:
+            copies += 1
+            for table, values in _COPIES.items():
+                # :n replaces the start of each ID, which is c00 in all generated rows.
+                copy = f'INSERT INTO "{table}" SELECT {values} FROM "{table}" WHERE rowid <= :rows'
+                db.execute(copy, {"n": f"c{copies:02x}", "rows": counts[table]})
         db.execute("PRAGMA journal_mode = wal").fetchall()
 
 
