@@ -50,9 +50,9 @@ class Pace:
         self.activity = activity
 
     @asynccontextmanager
-    async def batch(self, activity: str) -> AsyncIterator[None]:
-        """Wait until a batch may start, and rest after it."""
+    async def batch(self, activity: str, *, weight: int = 1) -> AsyncIterator[None]:
+        """Wait until a batch may start, and rest after it. `weight` multiplies the rest."""
         await self.proceed(activity)
         started = time.monotonic()
         yield
-        await asyncio.sleep(min((time.monotonic() - started) * REST_FACTOR, LONGEST_REST))
+        await asyncio.sleep(min((time.monotonic() - started) * REST_FACTOR * weight, LONGEST_REST))

@@ -31,11 +31,14 @@ from matriarch.postgres.sql import literal
 
 ROWS_PER_SCAN = 100_000
 ROWS_PER_PAGE = 100  # an estimate; a page holds at most 291
+DELETE_WEIGHT = 3  # The application's commits wait while a batch's WAL is flushed, so deletes rest longer than reads.
 LOCK_TIMEOUT_MS = 500  # below deadlock_timeout, so that the clean-up gives way before the application does
 BATCH_TIMEOUT = 60.0  # seconds
 MAX_BLOCKED_BATCHES = 10  # in a row
 MAX_SUBTRANSACTIONS = 50  # More than 64 in one transaction slow down every other session.
 LOCKED = (asyncpg.LockNotAvailableError, asyncpg.DeadlockDetectedError)
+
+_Address = tuple[str, str]  # tableoid and ctid, as text
 
 _SIZE = """
     WITH RECURSIVE tree (oid) AS (
@@ -123,10 +126,10 @@ class PostgresExpiringTable:
     async def delete_expired(self, deletion: Deletion) -> None:
         blocked = 0
         for pages in self._expired_ranges:
-            scan = f"SELECT tableoid, ctid FROM {self.target.table} WHERE {pages} AND {self.target.expired}"
-            rows = await self._fetch(self.pace.seconds_left, scan)
+            rows = await self._find_expired(pages)
             for start in range(0, len(rows), self.batch_size):
-                async with self.pace.batch(f"Deleted {deletion.rows:,} rows from {self.cleanup.label}"):
+                activity = f"Deleted {deletion.rows:,} rows from {self.cleanup.label}"
+                async with self.pace.batch(activity, weight=DELETE_WEIGHT):
                     try:
                         await self._delete_batch(rows[start : start + self.batch_size], deletion)
                         blocked = 0
@@ -134,6 +137,16 @@ class PostgresExpiringTable:
                         blocked, deletion.skipped_locked = blocked + 1, True
                 if blocked >= MAX_BLOCKED_BATCHES:
                     return
+
+    async def _find_expired(self, pages: str) -> list[_Address]:
+        """The addresses stay text, because decoding and encoding each one would cost as much as deleting its row."""
+        scan = f"""
+            SELECT string_agg(tableoid::text || ' ' || ctid::text, ' ')
+            FROM {self.target.table} WHERE {pages} AND {self.target.expired}
+        """
+        ((text,),) = await self._fetch(self.pace.seconds_left, scan)
+        words = (text or "").split()
+        return list(zip(words[::2], words[1::2], strict=True))
 
     async def count_cascades(self) -> list[tuple[Cascade, int | None]]:
         ((table,),) = await self._fetch(BATCH_TIMEOUT, "SELECT $1::oid::regclass::text", self.target.oid)
@@ -150,14 +163,16 @@ class PostgresExpiringTable:
         except (asyncpg.InsufficientPrivilegeError, asyncpg.QueryCanceledError, *LOCKED):
             return None
 
-    async def _delete_batch(self, rows: list[asyncpg.Record], deletion: Deletion) -> None:
+    async def _delete_batch(self, rows: list[_Address], deletion: Deletion) -> None:
+        addresses = literal('{"' + '","'.join([ctid for _, ctid in rows]) + '"}')
         delete = f"""
             WITH deleted AS (
-                DELETE FROM {self.target.table} WHERE ctid = ANY ($1::tid[]) AND {self.target.expired} RETURNING 1)
-            SELECT count(*) FROM deleted
+                DELETE FROM {self.target.table} WHERE ctid = ANY ({addresses}::tid[]) AND {self.target.expired}
+                RETURNING 1)
+            SELECT FROM deleted
         """
         try:
-            deletion.rows += (await self._fetch(BATCH_TIMEOUT, delete, [address for _, address in rows]))[0][0]
+            deletion.rows += int((await self._execute(delete)).removeprefix("SELECT "))
         except asyncpg.PostgresError as error:
             if state := _trigger_state(error):
                 self._trigger_states.add(state)
@@ -168,8 +183,8 @@ class PostgresExpiringTable:
                 self.pace.check_deadline()
                 await self._delete_each(newest_first[start : start + MAX_SUBTRANSACTIONS], deletion)
 
-    async def _delete_each(self, rows: list[asyncpg.Record], deletion: Deletion) -> None:
-        addresses = ", ".join(f"({oid}::oid, '({page},{item})'::tid)" for oid, (page, item) in rows)
+    async def _delete_each(self, rows: list[_Address], deletion: Deletion) -> None:
+        addresses = ", ".join(f"({int(oid)}::oid, {literal(ctid)}::tid)" for oid, ctid in rows)
         other_errors = "".join(f" OR SQLSTATE {literal(state)}" for state in self._trigger_states)
         block = _DELETE_EACH.format(
             addresses=addresses, table=self.target.table, expired=self.target.expired, other_errors=other_errors
@@ -187,18 +202,22 @@ class PostgresExpiringTable:
             deletion.rows += deleted
             deletion.rejection = rejection or deletion.rejection
 
+    async def _execute(self, statement: str) -> str:
+        """Run a statement in a transaction of its own, in one round trip if possible, and return its status."""
+        if self._lifts_policies:
+            async with self._transaction(BATCH_TIMEOUT), self._all_rows():
+                return await self.session.execute(statement)
+        isolation = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+        return await self.session.execute(f"{isolation}; {_set_timeouts(BATCH_TIMEOUT)}; {statement}")
+
     async def _fetch(self, seconds: float, query: str, *arguments: object) -> list[asyncpg.Record]:
         async with self._transaction(seconds), self._all_rows():
             return await self.session.fetch(query, *arguments)
 
     @asynccontextmanager
     async def _transaction(self, seconds: float) -> AsyncIterator[None]:
-        """The settings are local, because a pooler may share the session."""
-        timeout = max(1, round(seconds * 1000))
         async with self.session.transaction(isolation="read_committed"):
-            await self.session.execute(
-                f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}; SET LOCAL statement_timeout = {timeout}"
-            )
+            await self.session.execute(_set_timeouts(seconds))
             yield
 
     @asynccontextmanager
@@ -210,6 +229,11 @@ class PostgresExpiringTable:
         async with all_rows_visible(self.session, [self.target.oid]):
             yield
             await self.session.execute("SET CONSTRAINTS ALL IMMEDIATE")  # ALTER TABLE refuses pending triggers.
+
+
+def _set_timeouts(seconds: float) -> str:
+    """The settings are local, because a pooler may share the session."""
+    return f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}; SET LOCAL statement_timeout = {max(1, round(seconds * 1000))}"
 
 
 def _trigger_state(error: asyncpg.PostgresError) -> str | None:
