@@ -82,7 +82,9 @@ def test_two_transactions_are_undone_and_a_dropped_table_is_restored(
 
     assert not load.measure(started).lost
     recorded = kubectl.run("get", "restores,events,jobs,pods", "-n", namespace, "-o", "json")
-    recorded += kubectl.run("logs", "-n", namespace, "-l", "app.kubernetes.io/instance=site", "--tail=-1")
+    for pod in kubectl.list("pod", namespace, "app.kubernetes.io/instance=site"):
+        if pod["status"]["phase"] != "Pending":
+            recorded += kubectl.run("logs", pod["metadata"]["name"], "-n", namespace)
     assert ("UndoConflicts" in recorded, PRIVATE in recorded) == (True, False)
 
 

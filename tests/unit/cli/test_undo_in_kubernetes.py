@@ -1,0 +1,39 @@
+"""`matriarch undo NAME` for a user who may create Restores, but not reach Pods."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from matriarch.cli.main import app
+from matriarch.cli.terminal import Exit
+from matriarch.kube.errors import Forbidden
+from tests.unit.cli.test_modes import Kubernetes, kubernetes
+
+__all__ = ["kubernetes"]
+
+BACKUP = {
+    "metadata": {"name": "base"},
+    "spec": {"cluster": "orders", "method": "physical"},
+    "status": {"phase": "Complete", "store": {"name": "s3"}, "finishedAt": "2026-03-01T02:00:00Z"},
+}
+
+
+@pytest.mark.parametrize(("verdict", "code"), [("Complete", Exit.OK), ("Failed", Exit.DEGRADED)])
+def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: str, code: Exit) -> None:
+    async def get(kind: str, namespace: str, name: str):
+        found = await Kubernetes(verdict).get(kind, namespace, name)
+        return found | {"spec": {}, "status": found["status"] | {"job": "undo-1", "walArchive": {"store": "s3"}}}
+
+    async def list_objects(kind: str, *_: object):
+        if kind == "Pod":
+            raise Forbidden("no", status=403)
+        return [BACKUP]
+
+    kubernetes.get, kubernetes.list = get, list_objects
+    done = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"])
+    undo = kubernetes.made[0]["spec"]["undo"]
+    assert (done.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
+    assert json.loads(done.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
