@@ -34,6 +34,7 @@ FLAGS = {path: {flag for option in command.params for flag in option.opts} for p
 
 # The Kubernetes commands with their required arguments. A new command goes into one of these two tables.
 WAITING = {
+    "undo": "orders",
     "backup": "orders",
     "connect": "orders --port 0",
     "drill": "nightly",

@@ -23,6 +23,7 @@ REVIEWED = {
     ("common.architecture", "/proc"): "OSError selects the architecture of the process",
     ("engines.postgresql.logical.native", "ctypes.CDLL"): "without our library, NumPy does the work",
     ("engines.postgresql.recovery.file_writer", "ctypes.CDLL"): "sync_file_range is optional",
+    ("engines.postgresql.recovery.replay", "/proc"): "only Jobs replay with it; the command imports a constant",
     ("engines.postgresql.recovery.restore", "ctypes.CDLL"): "syncfs is optional, and fsync follows",
     ("engines.postgresql.recovery.reuse", "fcntl.ioctl"): "OSError selects copying",
     ("engines.postgresql.subprocesses", "fcntl.ioctl"): "FIONREAD is portable",
