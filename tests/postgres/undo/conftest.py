@@ -13,14 +13,15 @@ __all__ = ["place", "short_folder", "tools"]
 
 @pytest.fixture(scope="session")
 def shared_site(tools, short_folder):
-    with Site(short_folder / "undo").running() as site:
+    with Site(short_folder / "undo", "shared_preload_libraries = matriarch_syncwait").running() as site:
         yield site
 
 
 @pytest.fixture
 def site(shared_site):
     shared_site.commit(
-        """DROP OWNED BY app CASCADE; DROP SCHEMA IF EXISTS public, audit CASCADE; CREATE SCHEMA public AUTHORIZATION app;
+        """DROP OWNED BY app CASCADE; DROP SCHEMA IF EXISTS public, audit CASCADE;
+           CREATE SCHEMA public AUTHORIZATION app;
            GRANT ALL ON DATABASE app TO app; ALTER DATABASE app RESET ALL""",
         user="postgres",
     )

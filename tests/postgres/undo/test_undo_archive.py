@@ -63,7 +63,8 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
         early = site.commit(NUMBERS)
         site.backup()
         since = datetime.now(UTC)
-        xid = site.commit("""DELETE FROM t WHERE id <= 10; SELECT pg_logical_emit_message(true, '', repeat('x', 40000000));
+        xid = site.commit("""DELETE FROM t WHERE id <= 10;
+                             SELECT pg_logical_emit_message(true, '', repeat('x', 40000000));
                              DELETE FROM t WHERE id <= 20""")
         assert [(each.id, each.rows) for each in site.transactions(since)] == [(xid, 20)]
         site.commit("UPDATE t SET a = 1")

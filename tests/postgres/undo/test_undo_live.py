@@ -40,7 +40,8 @@ def test_each_conflict_is_reported_and_skipped_with_what_depends_on_it(site):
         INSERT INTO queue SELECT g, g FROM generate_series(1, 300) g""")
     xid = site.commit("""
         DELETE FROM parents WHERE id IN (1, 3); DELETE FROM children WHERE id = 2;
-        INSERT INTO parents VALUES (6), (7), (8), (9); INSERT INTO children VALUES (8, 8); INSERT INTO toys VALUES (8, 8);
+        INSERT INTO parents VALUES (6), (7), (8), (9);
+        INSERT INTO children VALUES (8, 8); INSERT INTO toys VALUES (8, 8);
         DELETE FROM u; UPDATE v SET low = 0, note = 'bad'; UPDATE queue SET place = place + 1""")
     site.commit("""
         INSERT INTO parents VALUES (1, 'a stranger'), (3, 'p3'); DELETE FROM parents WHERE id IN (2, 9);
@@ -74,9 +75,10 @@ def test_each_conflict_is_reported_and_skipped_with_what_depends_on_it(site):
 def test_only_the_audit_trail_and_logical_decoding_see_an_undo(site, monkeypatch):
     monkeypatch.setattr(apply, "TIME_BUDGET", 600)
     site.create(f"""{FAMILY};
-        CREATE FUNCTION is_superuser() RETURNS boolean RETURN (SELECT rolsuper FROM pg_roles WHERE rolname = current_user);
+        CREATE FUNCTION is_superuser() RETURNS boolean
+            RETURN (SELECT rolsuper FROM pg_roles WHERE rolname = current_user);
         CREATE FUNCTION ordinary(text) RETURNS boolean IMMUTABLE LANGUAGE plpgsql AS
-            $$BEGIN ASSERT NOT public.is_superuser(); RETURN true; END$$;
+            $$BEGIN ASSERT public.is_superuser() IS NOT TRUE; RETURN true; END$$;
         CREATE FUNCTION unqualified(text) RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RETURN ordinary($1); END';
         CREATE DOMAIN label AS text CHECK (ordinary(VALUE));
         ALTER TABLE parents ALTER name TYPE label, ADD CHECK (unqualified(name));
@@ -114,7 +116,7 @@ def test_an_error_shows_no_row_value(site):
     site.create(f"{FAMILY}; UPDATE parents SET name = 'hunter' || id")
     xid = site.commit("DELETE FROM parents")
     site.commit("CREATE INDEX ON parents ((name::int)); ALTER DATABASE app SET log_statement = 'all'", user="postgres")
-    with pytest.raises(Refused, match="22P02") as refusal:
+    with pytest.raises(Refused, match=r"22P02.*parents") as refusal:
         site.undo(xid)
     assert "hunter" not in "".join(traceback.format_exception(refusal.value))
     assert "hunter" not in (site.postgres.folder / "log").read_text()

@@ -17,8 +17,10 @@ from tests.postgres.undo.archived_site import XID
 pytestmark = pytest.mark.timeout(240)
 
 SCHEMA = """
-    CREATE TABLE users (id int PRIMARY KEY, code int UNIQUE, a int, b int, parent int REFERENCES users ON DELETE SET NULL);
-    CREATE TABLE posts (id int PRIMARY KEY, code int UNIQUE, a int, b int, parent int REFERENCES users ON DELETE CASCADE);
+    CREATE TABLE users (id int PRIMARY KEY, code int UNIQUE, a int, b int,
+        parent int REFERENCES users ON DELETE SET NULL);
+    CREATE TABLE posts (id int PRIMARY KEY, code int UNIQUE, a int, b int,
+        parent int REFERENCES users ON DELETE CASCADE);
     INSERT INTO users SELECT g, g, 0, 0, nullif(g / 3, 0) FROM generate_series(1, 60) g;
     INSERT INTO posts SELECT g, g, 0, 0, 1 + g * 7 % 60 FROM generate_series(1, 60) g
 """

@@ -28,7 +28,6 @@ CONNECTION_ERRORS = (
 )
 _SETTINGS = {
     "search_path": SEARCH_PATH,
-    "log_min_messages": "log",  # Even the primary message of an error can quote a value.
     "xmloption": "content",
     "array_nulls": "on",
     "quote_all_identifiers": "off",
@@ -64,8 +63,6 @@ async def superuser_session(server: Server, database: str | None = None) -> Asyn
         if (major := session.get_server_version().major) < 17:
             raise Refused(f"Undo needs PostgreSQL 17 or later, not {major}.", reason=Reason.VERSION_UNSUPPORTED)
         settings = restore_parameters(major * 10000) | _SETTINGS
-        if "matriarch_syncwait" in await session.fetchval("SHOW shared_preload_libraries"):
-            del settings["log_min_messages"]  # That library depends on warnings, and rejects a higher level.
         if await session.fetchval("SHOW synchronous_commit") in ("off", "local"):
             settings["synchronous_commit"] = "on"
         await session.execute("; ".join(f"SELECT set_config('{k}', '{v}', false)" for k, v in settings.items()))
@@ -133,5 +130,5 @@ def error_without_values(error: Exception) -> str:
     state = fields.get("sqlstate", "")
     if state.startswith(_CLASSES_WITHOUT_VALUES) and fields.get("server_source_function") != "exec_stmt_raise":
         return safe_error_text(error)
-    names = [f"{kind} {fields[key]}" for kind in ("table", "column", "constraint") if (key := f"{kind}_name") in fields]
+    names = [f"{kind} {fields[key]}" for kind in ("table", "column", "constraint") if fields.get(key := f"{kind}_name")]
     return f"{type(error).__name__} ({', '.join((f'SQLSTATE {state}', *names))})"

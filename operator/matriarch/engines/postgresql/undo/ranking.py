@@ -38,7 +38,7 @@ _FILES = """
 
 
 async def read_table_names(server: Server, live: LiveFacts) -> TableNames:
-    names = {}
+    names: dict[tuple[int, int], str | None] = {}
     for oid, database in live.databases.items():
         if database == "template1":  # A session there would block CREATE DATABASE.
             continue

@@ -10,6 +10,21 @@ from matriarch.postgres.managed_objects import AUDIT_WRITER
 
 _IS_AUDIT = f"tgfoid IN (SELECT oid FROM pg_proc WHERE proowner = to_regrole('{AUDIT_WRITER}'))"
 _MUST_FIRE = f"({_IS_AUDIT} OR tgfoid = 'unique_key_recheck'::regproc)"  # The latter checks deferrable constraints.
+# Even the primary message of an error can quote a value, and the server would log it.
+_EXECUTE = """
+    DECLARE failed_table text; failed_constraint text;
+    BEGIN
+        EXECUTE $1;
+        GET DIAGNOSTICS count = ROW_COUNT;
+        SET CONSTRAINTS ALL IMMEDIATE;
+    EXCEPTION WHEN transaction_rollback OR insufficient_resources OR object_not_in_prerequisite_state THEN
+        RAISE;
+    WHEN OTHERS OR assert_failure THEN
+        GET STACKED DIAGNOSTICS failed_table = TABLE_NAME, failed_constraint = CONSTRAINT_NAME;
+        RAISE 'undo failed with SQLSTATE %', SQLSTATE
+        USING ERRCODE = SQLSTATE, TABLE = coalesce(nullif(failed_table, ''), $2), CONSTRAINT = failed_constraint;
+    END
+"""
 
 
 async def run_as_owner(session: Session, table: Relation, statement: str) -> int:
@@ -19,12 +34,12 @@ async def run_as_owner(session: Session, table: Relation, statement: str) -> int
     SECURITY DEFINER function. The function is defined again each time, because its owner could have altered it.
     """
     await session.execute(f"""
-        CREATE OR REPLACE FUNCTION pg_temp.as_owner(text, OUT count bigint) LANGUAGE plpgsql SECURITY DEFINER
+        CREATE OR REPLACE FUNCTION pg_temp.as_owner(text, text, OUT count bigint) LANGUAGE plpgsql SECURITY DEFINER
         SET search_path = pg_catalog, {table.schema}, public, pg_temp
-        AS 'BEGIN EXECUTE $1; GET DIAGNOSTICS count = ROW_COUNT; SET CONSTRAINTS ALL IMMEDIATE; END';
-        ALTER FUNCTION pg_temp.as_owner(text) OWNER TO {table.owner}
+        AS $${_EXECUTE}$$;
+        ALTER FUNCTION pg_temp.as_owner(text, text) OWNER TO {table.owner}
     """)
-    count: int = await session.fetchval("SELECT pg_temp.as_owner($1::text)", statement)
+    count: int = await session.fetchval("SELECT pg_temp.as_owner($1::text, $2::text)", statement, table.name)
     await session.execute(f"SET search_path = {SEARCH_PATH}; CLOSE ALL")
     return count
 
