@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.postgres.archive.conftest import place
-from tests.postgres.backup.conftest import short_folder, tools
+from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.undo.archived_site import Site
 
-__all__ = ["place", "short_folder", "tools"]
+__all__ = ["place", "s3server", "short_folder", "tools"]
 
 
 @pytest.fixture(scope="session")

@@ -9,6 +9,8 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import app
+from tests.postgres.backup.physbed import physical_backup
+from tests.postgres.drill.drillbed import Archived
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -76,7 +78,7 @@ def test_a_table_without_a_key_is_refused_or_left_out(site, tmp_path):
 
 def test_bad_requests_get_a_clear_error(site):
     assert "PermissionDenied" in matriarch(site, user="app", code=1).stderr
-    assert "TimedOut" in matriarch(site, "--timeout", 0.001, "--allow-unencrypted", code=4).stderr
+    assert "TimedOut" in matriarch(site, "--timeout", 0.001, code=4).stderr
     for arguments in (["--apply"], ["--since", "soon"], ["--transaction", 0], ["orders"], ["--namespace", "prod"]):
         matriarch(site, *arguments, code=2)
     with site.client() as execute:
@@ -86,3 +88,20 @@ def test_bad_requests_get_a_clear_error(site):
         execute("ROLLBACK")
     assert "rolled back" in matriarch(site, "--transaction", xid, code=3).stderr
     matriarch(site, "--transaction", xid + 10_000, code=3)
+
+
+def test_an_unencrypted_backup_in_s3_is_used_only_on_request(place, s3server):
+    cluster = Archived(place, s3server, place / "credentials", "undo")
+    try:
+        cluster.postgres.sql("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+        physical_backup(cluster.store, cluster.postgres, key=None)
+        ((xid,),) = cluster.postgres.sql("DELETE FROM t RETURNING txid_current()::text")
+        command = ["undo", "--url", cluster.postgres.url(), "--store", "s3://backups/undo", "--transaction", xid]
+        command += ["--endpoint", s3server.endpoint, "--key-file", str(cluster.archiver.folder / "keys/k"), "--apply"]
+        login = {"AWS_ACCESS_KEY_ID": s3server.access_key, "AWS_SECRET_ACCESS_KEY": s3server.secret_key}
+        runner = CliRunner(env=login | {"AWS_EC2_METADATA_DISABLED": "true"})
+        assert runner.invoke(app, command, catch_exceptions=False).exit_code != 0
+        done = runner.invoke(app, [*command, "--allow-unencrypted"], catch_exceptions=False)
+        assert cluster.postgres.sql("TABLE t") == [(1,)], done.output
+    finally:
+        cluster.stop()
