@@ -9,7 +9,6 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import app
-from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import Archived
 
 pytestmark = pytest.mark.timeout(240)
@@ -90,18 +89,17 @@ def test_bad_requests_get_a_clear_error(site):
     matriarch(site, "--transaction", xid + 10_000, code=3)
 
 
-def test_an_unencrypted_backup_in_s3_is_used_only_on_request(place, s3server):
+def test_an_archive_in_s3(place, s3server):
     cluster = Archived(place, s3server, place / "credentials", "undo")
     try:
         cluster.postgres.sql("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
-        physical_backup(cluster.store, cluster.postgres, key=None)
+        cluster.backup()
         ((xid,),) = cluster.postgres.sql("DELETE FROM t RETURNING txid_current()::text")
         command = ["undo", "--url", cluster.postgres.url(), "--store", "s3://backups/undo", "--transaction", xid]
         command += ["--endpoint", s3server.endpoint, "--key-file", str(cluster.archiver.folder / "keys/k"), "--apply"]
         login = {"AWS_ACCESS_KEY_ID": s3server.access_key, "AWS_SECRET_ACCESS_KEY": s3server.secret_key}
         runner = CliRunner(env=login | {"AWS_EC2_METADATA_DISABLED": "true"})
-        assert runner.invoke(app, command, catch_exceptions=False).exit_code != 0
-        done = runner.invoke(app, [*command, "--allow-unencrypted"], catch_exceptions=False)
+        done = runner.invoke(app, command, catch_exceptions=False)
         assert cluster.postgres.sql("TABLE t") == [(1,)], done.output
     finally:
         cluster.stop()

@@ -31,7 +31,6 @@ class LocalUndo:
     endpoint: str | None
     key_files: list[Path]
     folder: Path | None
-    allow_unencrypted: bool
     timeout: float
     as_json: bool
 
@@ -50,7 +49,7 @@ class LocalUndo:
         async def work() -> T:
             server, keys = Server.from_url(self.url), read_keys(self.key_files)
             spec = await asyncio.to_thread(cluster_store, self.store, self.endpoint, stop)
-            source = RecoverySource(spec, keys, folder, self.allow_unencrypted, tracker=tracker, stop=stop)
+            source = RecoverySource(spec, keys, folder, tracker=tracker, stop=stop)
             try:
                 async with asyncio.timeout(self.timeout):
                     asyncio.get_running_loop().call_later(self.timeout, stop.set)  # Threads check only the flag.

@@ -9,12 +9,12 @@ from typing import Annotated
 import typer
 
 from matriarch.cli import modes
-from matriarch.cli.options import Endpoint, Json, KeyFile, Name, Namespace, Store, Timeout, Unencrypted, wants_json
+from matriarch.cli.options import Endpoint, Json, KeyFile, Name, Namespace, Store, Timeout, wants_json
 from matriarch.cli.terminal import call_or_exit, usage
 
 _WITH_NAME = {
     name: f"--{name.replace('_', '-')} does not apply with NAME. In Kubernetes, a Job uses the cluster's own settings."
-    for name in ("url", "store", "endpoint", "key_file", "folder", "allow_unencrypted")
+    for name in ("url", "store", "endpoint", "key_file", "folder")
 }
 _WITHOUT_TRANSACTION = {
     name: f"--{name.replace('_', '-')} requires --transaction. List the transactions without it first."
@@ -41,7 +41,6 @@ def undo(
     store: Store = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
-    allow_unencrypted: Unencrypted = False,
     folder: Annotated[
         Path | None, typer.Option(help="Directory with space for a copy of the data. Defaults to the temporary one.")
     ] = None,
@@ -81,7 +80,7 @@ def undo(
     from matriarch.cli.standalone.undo import LocalUndo
     from matriarch.engines.postgresql.undo.run import UndoRequest
 
-    local = LocalUndo(url, store, endpoint, key_file or [], folder, allow_unencrypted, timeout, as_json)
+    local = LocalUndo(url, store, endpoint, key_file or [], folder, timeout, as_json)
     if transaction is None:
         local.list_transactions(start, limit)
     else:
