@@ -15,6 +15,7 @@ import json
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.decide.security.pooler import RESETS_SESSIONS
 from matriarch.postgres.config.pgbouncer import Pool, render
+from matriarch.postgres.import_route import route_secret
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
@@ -89,7 +90,7 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
 
 
 def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
-    """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, to detect a failover."""
+    """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, and the route of an Import."""
     rbac, name = "rbac.authorization.k8s.io", names.pooler(b.name)
     rule = {
         "apiGroups": ["discovery.k8s.io"],
@@ -97,9 +98,10 @@ def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
         "verbs": ["get", "list", "watch"],
         "resourceNames": [f"{b.name}-{suffix}" for suffix in d.suffixes],
     }
+    route = {**rule, "apiGroups": [""], "resources": ["secrets"], "resourceNames": [route_secret(b.name)]}
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(b, name)},
-        {"apiVersion": f"{rbac}/v1", "kind": "Role", "metadata": _metadata(b, name), "rules": [rule]},
+        {"apiVersion": f"{rbac}/v1", "kind": "Role", "metadata": _metadata(b, name), "rules": [rule, route]},
         {
             "apiVersion": f"{rbac}/v1",
             "kind": "RoleBinding",

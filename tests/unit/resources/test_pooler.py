@@ -122,8 +122,9 @@ def test_pods_are_restricted_spread_and_never_taken_for_instances() -> None:
     assert container["image"] == "operators:1", "a user's image need not have PgBouncer"
 
 
-def test_the_account_may_watch_its_slices_alone() -> None:
-    (rule,) = made(mode="both")["Role", "orders-pooler"]["rules"]
+def test_the_account_may_watch_only_its_slices_and_its_route() -> None:
+    rule, route = made(mode="both")["Role", "orders-pooler"]["rules"]
+    assert route == {**rule, "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["orders-pooler-route"]}
     assert rule["resourceNames"] == ["orders-rw", "orders-ro"]
     assert set(rule["verbs"]) == {"get", "list", "watch"}
     assert rule["resources"] == ["endpointslices"]

@@ -145,7 +145,8 @@ class Gate:
             log.warning("cannot close the connections to the old primary: %s", e)
 
     async def _drop_servers(self) -> None:
-        links = {server["link"] for server in await self.console.query("SHOW SERVERS")} - {""}
+        servers = await self.console.query("SHOW SERVERS")
+        links = {server["link"] for server in servers if server["addr"] != "unix"} - {""}  # `unix` is an Import's relay
         waiting = [c["id"] for c in await self.console.query("SHOW CLIENTS") if c["ptr"] in links] if links else []
         await self.console.query("RECONNECT")
         for client in waiting:

@@ -6,7 +6,9 @@ Queries pass through PgBouncer only, never through this process. The container e
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
+import json
 import logging
 import os
 import resource
@@ -19,16 +21,20 @@ from pathlib import Path
 from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.control import Control
+from matriarch.agent.pooler.forwarding import Forwarding
 from matriarch.agent.pooler.gate import Gate
 from matriarch.agent.pooler.metrics import serve_metrics
 from matriarch.agent.pooler.output import logged_output
 from matriarch.agent.pooler.primary import connect_to_primary
+from matriarch.agent.pooler.relay import Relay
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
 from matriarch.agent.watches import keep_running
+from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError
-from matriarch.kube.client import Kube
+from matriarch.kube.client import Kube, Object
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE
+from matriarch.postgres.import_route import ROUTE_KEY, Route, route_secret
 
 log = logging.getLogger("matriarch.pooler")
 
@@ -89,10 +95,11 @@ class Mounted:
 
 
 class Pooler:
-    """The main process of a pooler Pod."""
+    """The main process of a pooler Pod. PgBouncer logs to the descriptor `output`."""
 
-    def __init__(self, env: Environment) -> None:
+    def __init__(self, env: Environment, output: int) -> None:
         self.env = env
+        self.output = output
         self.tls = Tls()
         files = [env.settings, *(TLS / name for name in ("tls.crt", "tls.key", "ca.crt"))]
         self.mounted = Mounted(files, self._reload)
@@ -100,17 +107,20 @@ class Pooler:
         self.gate = (
             Gate(SOCKET, lambda seconds: connect_to_primary(env.host, TLS, seconds)) if env.kind == "rw" else None
         )
+        relay = Relay(PROGRAM, SOCKET.parent, output, read_only=env.kind == "ro")
+        primary = f"{env.cluster}-rw.{env.namespace}.svc"
+        self.forwarding = Forwarding(
+            env.settings, SOCKET, relay, lambda seconds: connect_to_primary(primary, TLS, seconds)
+        )
+        self.has_read_route = False
         self.kube = Kube.connect(timeout=5.0, manager="matriarch-pooler")
         self.ending = asyncio.Event()
         self.up = False
         self.endpoints: frozenset[str] | None = None
         """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
 
-    async def run(self, output: int) -> int:
-        """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM.
-
-        PgBouncer logs to the descriptor `output`.
-        """
+    async def run(self) -> int:
+        """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.ending.set)
@@ -118,10 +128,11 @@ class Pooler:
         # PgBouncer does not raise it.
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-        child = await asyncio.create_subprocess_exec(PROGRAM, str(self.env.settings), stderr=output)
-        control = Control(self.env.cluster, self.gate, self.tls, lambda: self.up and not self.ending.is_set())
+        child = await asyncio.create_subprocess_exec(PROGRAM, self.forwarding.settings, stderr=self.output)
+        control = Control(self.env.cluster, self.gate, self.forwarding, self.tls, self._is_ready)
         await control.start()
         jobs = {"files": self._files, "Service": self._service, "health": self._health, "metrics": self._metrics}
+        jobs |= {"route": self._route, "forwarding": self.forwarding.run}
         if self.gate is not None:
             jobs["primary"] = self.gate.run
         tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
@@ -133,11 +144,15 @@ class Pooler:
         for task in (*tasks, asked):
             task.cancel()
         await control.close()
+        await self.forwarding.close()
         await self.kube.close()
         if not self.ending.is_set():
             log.error("PgBouncer exited with status %s", child.returncode)
             return 1
         return 0
+
+    def _is_ready(self) -> bool:
+        return self.up and self.has_read_route and self.forwarding.knows_live_side and not self.ending.is_set()
 
     async def _end(self, child: asyncio.subprocess.Process, ended: asyncio.Task[int]) -> None:
         await asyncio.wait([ended], timeout=UNKNOWN)
@@ -181,8 +196,21 @@ class Pooler:
 
     async def _reload(self) -> None:
         self.tls.refresh()
-        await self.console.query("RELOAD")
+        await self.forwarding.reload()
         log.info("reloaded the settings and certificates")
+
+    async def _route(self) -> None:
+        """Watch the route of an Import. A closed database still answers reads, so readiness waits for the route."""
+        name = route_secret(self.env.cluster)
+        try:
+            self.forwarding.set_route(_read_route(await self.kube.get("Secret", self.env.namespace, name)))
+        except MatriarchError as e:
+            log.warning("cannot check for an Import: %s", e)
+            if self.forwarding.was_forwarding:  # Any other pooler must start without the API server too.
+                return
+        self.has_read_route = True
+        async for event, secret in self.kube.watch("Secret", self.env.namespace, name=name):
+            self.forwarding.set_route(_read_route(None if event == "DELETED" else secret))
 
     async def _service(self) -> None:
         """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""
@@ -203,10 +231,15 @@ class Pooler:
             self.endpoints = now  # Updated last, so that after a failure the restarted watch sees the difference again.
 
 
+def _read_route(secret: Object | None) -> Route | None:
+    encoded = ((secret or {}).get("data") or {}).get(ROUTE_KEY)
+    return from_document(Route, json.loads(base64.b64decode(encoded))) if encoded else None
+
+
 def main() -> None:
     configure_console_logging()
     with logged_output() as output:
-        status = asyncio.run(Pooler(Environment.read()).run(output))
+        status = asyncio.run(Pooler(Environment.read(), output).run())
     sys.exit(status)
 
 

@@ -42,6 +42,14 @@ class Sentinel:
         if connection.is_closed():
             self.lost.set()
 
+    async def value(self, query: str, *arguments: object, timeout: float) -> object:
+        """Run a query. A failure closes the session and raises Unavailable."""
+        try:
+            return await self._connection.fetchval(query, *arguments, timeout=timeout)
+        except _ERRORS as e:
+            self.close()
+            raise Unavailable(f"{self.identity.instance}: {type(e).__name__} {e}") from e
+
     def close(self) -> None:
         """Close the session and wake any task that is waiting on `lost`."""
         self.lost.set()

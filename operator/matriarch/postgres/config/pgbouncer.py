@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Literal
 
 POOLER_ROLE = "matriarch_pooler"
 """PgBouncer's own role, which can only look up clients' password verifiers. It logs in with a certificate."""
@@ -14,6 +15,14 @@ LOOKUP_DATABASE = "postgres"
 CONSOLE_USER = "pgbouncer"
 """The user name under which PgBouncer's own OS user can open the admin console over the Unix socket."""
 CONSOLE_DATABASE = "pgbouncer"
+
+RELAY_PORT = 5433
+"""Names the Unix socket of the PgBouncer that connects to the other side of an Import."""
+_RELAY_DATABASE = "relay"
+_RELAY_CONNECTIONS = "10000"  # the main PgBouncer sets the real limit
+
+Destination = Literal["local", "relay", "default"]
+"""Where an imported database leads. It is `default` after the import."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +110,53 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "client_tls_key_file": f"{tls_folder}/server.key",
                 "max_prepared_statements": "200",
                 "ignore_startup_parameters": "extra_float_digits",
+                "log_connections": "0",
+                "log_disconnections": "0",
+                "log_stats": "0",
+            },
+        }
+    )
+
+
+def with_databases(settings: str, entries: Mapping[str, Destination], socket_dir: str) -> str:
+    """Add the entries of imported databases to a rendered pgbouncer.ini."""
+    default = next(line for line in settings.splitlines() if line.startswith("* = "))
+    own = default.removeprefix("* = ")
+    # PgBouncer would keep starting logins for the minimum while the database is paused, and count each as failed.
+    servers = {
+        "default": own,
+        "local": f"{own} min_pool_size=0",
+        "relay": f"host={socket_dir} port={RELAY_PORT} dbname={_RELAY_DATABASE} min_pool_size=0",
+    }
+    return settings.replace(default, "\n".join([*(f"{name} = {servers[to]}" for name, to in entries.items()), default]))
+
+
+def render_relay(server: Mapping[str, str], socket_dir: str, users_file: str, sslmode: str, ca_file: str) -> str:
+    """Render the relay's pgbouncer.ini. It has no TCP port, and admits only the users in `users_file`."""
+    quoted = {name: value.replace("'", "''") for name, value in server.items()}
+    return _ini(
+        {
+            "databases": {_RELAY_DATABASE: " ".join(f"{name}='{value}'" for name, value in quoted.items())},
+            "pgbouncer": {
+                "listen_port": str(RELAY_PORT),
+                "unix_socket_dir": socket_dir,
+                "unix_socket_mode": "0700",
+                "auth_type": "trust",
+                "auth_file": users_file,
+                "pool_mode": "session",
+                "default_pool_size": _RELAY_CONNECTIONS,
+                "max_client_conn": _RELAY_CONNECTIONS,
+                "max_prepared_statements": "0",
+                "server_lifetime": "0",  # a connection ends with its client, so a hold leaves none on the server
+                "server_reset_query": "",
+                "server_login_retry": "0.1",
+                "server_tls_sslmode": sslmode,
+                "server_tls_ca_file": ca_file,
+                "dns_nxdomain_ttl": "1",
+                "tcp_keepidle": "10",
+                "tcp_keepintvl": "5",
+                "tcp_keepcnt": "3",
+                "tcp_user_timeout": "25000",
                 "log_connections": "0",
                 "log_disconnections": "0",
                 "log_stats": "0",

@@ -1,0 +1,30 @@
+"""What a pooler needs in order to forward its clients to the other side of an Import."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+ROUTE_KEY = "route.json"
+CLOSED_QUERY = """
+SELECT EXISTS (
+    SELECT FROM pg_catalog.pg_db_role_setting JOIN pg_catalog.pg_database d ON d.oid = setdatabase
+    WHERE datname = $1 AND setrole = 0 AND 'matriarch.import_closed=on' = ANY (setconfig))
+"""
+"""The import changes this setting in the same transaction that closes or opens a database."""
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    database: str
+    """The name under which clients reach the imported database in the pooler's own cluster."""
+    url: str = field(repr=False)
+    """The other side."""
+    ca: str
+    owner: str
+    """The application's login. If it has no password on the other side, it connects there as the URL's user."""
+    passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    """The passwords on the other side, by role."""
+
+
+def route_secret(cluster: str) -> str:
+    return f"{cluster}-pooler-route"
