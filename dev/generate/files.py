@@ -23,6 +23,7 @@ from matriarch.api.database import Database
 from matriarch.api.maintenance import MaintenanceSchedule
 from matriarch.api.migration import Migration
 from matriarch.api.model import GROUP, Resource
+from matriarch.api.online_import import Import
 from matriarch.api.restore import Restore
 from matriarch.api.role import DatabaseRole
 from matriarch.api.search import SearchIndex
@@ -37,6 +38,7 @@ KINDS: tuple[type[Resource], ...] = (
     DatabaseRole,
     SearchIndex,
     Database,
+    Import,
 )
 
 ROOT = Path(__file__).parents[2]

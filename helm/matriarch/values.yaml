@@ -43,7 +43,7 @@ rbac:
 admissionPolicies:
   # Create the policies that enforce what RBAC cannot; see docs/security.md. They are omitted if watchNamespace is set.
   create: true
-  # Warn or Deny, when a DatabaseRole or SearchIndex names a Secret that its author may not read. Deny is recommended.
+  # Warn or Deny, when a DatabaseRole, SearchIndex or Import names a Secret that its author may not read. Deny is recommended.
   secretReferences: Warn
 
 serviceAccount:

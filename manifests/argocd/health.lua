@@ -36,6 +36,7 @@ local worth = {
   IndexesValid = "False",
   TablesProtected = "False",
   Maintained = "False",
+  ImportHealthy = "False",
 }
 local found, notes = {}, {}
 for _, condition in ipairs(status.conditions or {}) do

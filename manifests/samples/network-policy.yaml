@@ -68,7 +68,7 @@ spec:
       - {key: matriarch.dev/pooler-of, operator: Exists}
   policyTypes: [Ingress]
   ingress:
-    - from: # clients, and instances on port 7443 (authenticated by certificate)
+    - from: # clients, and instances and Imports on port 7443 (authenticated by certificate)
         - podSelector: {}
       ports:
         - {port: 5432}

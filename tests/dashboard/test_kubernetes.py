@@ -385,3 +385,13 @@ async def test_the_overview_lists_the_members_and_a_link_that_is_down(world: Wor
     await expect(tab.card("Members")).to_contain_text("w2: down")
     await expect(tab.card("Members")).to_contain_text("w1: lag 12 ms")
     await tab.audit("members")
+
+
+async def test_the_overview_shows_a_running_import(world: World, tab: Tab) -> None:
+    cluster = await world.cluster()
+    message = f"This cluster is the target of Import shop. Copied 40 %. {MARKUP}"
+    running = {"type": "ImportHealthy", "status": "True", "reason": "Copying", "message": message}
+    conditions = [*cluster["status"]["conditions"], {**running, "lastTransitionTime": ago()}]
+    await set_status(world, "DatabaseCluster", "orders", conditions=conditions)
+    await open_orders(tab, world)
+    await expect(tab.page.locator(".notice.info", has_text="Import.")).to_contain_text(message)

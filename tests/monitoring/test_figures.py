@@ -24,11 +24,13 @@ from matriarch.controller.metrics import backup as metrics_backup
 from matriarch.controller.metrics import cluster as metrics_cluster
 from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS, Metrics
 from matriarch.controller.migration.status import migration_gauges
+from matriarch.controller.online_import.status import import_gauges
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.schedule import drill_status
 from matriarch.controller.search.status import search_gauges
 from matriarch.decide.cluster.hibernation import HIBERNATED
 from matriarch.decide.conditions import hibernation_conditions
+from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.search.publication import Slot
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES
@@ -73,7 +75,7 @@ _LABEL = re.compile(r'(\w+)="([^"]*)"')
 async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     """The answer to a scrape of an active controller: of two clusters, all is well with one, nothing with the other; a
     third has no primary."""
-    for name in ("reconciles", "events", "clusters", "schedules", "migrations", "search_indexes", "seen"):
+    for name in ("reconciles", "events", "clusters", "schedules", "migrations", "search_indexes", "imports", "seen"):
         monkeypatch.setattr(METRICS, name, type(getattr(METRICS, name))())
     METRICS.reconciles["DatabaseCluster", "ok"] += 1
     METRICS.events["Pod"] += 1
@@ -85,6 +87,9 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
         )
         index = {"rejectedDocuments": 0} if well else {"rejectedDocuments": 3, "behindSince": rfc3339(NOW - HOUR)}
         METRICS.search_indexes["prod", name, "items"] = search_gauges(index, "Streaming", SLOT, NOW)
+        following = {"phase": "Following", "lagBytes": 0, "retainedWalBytes": 0 if well else 900 << 20}
+        verdict = Verdict(Readiness.READY if well else Readiness.STALLED, "Following", "")
+        METRICS.imports["prod", name, "shop"] = import_gauges(following, verdict, "1Gi")
     feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
         await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))

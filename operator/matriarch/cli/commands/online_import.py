@@ -36,7 +36,9 @@ _URLS_ONLY = {
 def run_action(
     context: typer.Context,
     name: Name = None,
-    source: Annotated[str | None, typer.Option("--from", help="postgresql:// URL of the database to import.")] = None,
+    source: Annotated[
+        str | None, typer.Option("--from", help="postgresql:// URL of the source. With NAME, also a cluster's name.")
+    ] = None,
     to: Annotated[str | None, typer.Option("--to", help="postgresql:// URL of an empty database.")] = None,
     from_peer: Annotated[
         str | None, typer.Option("--from-peer", help="The source's URL for the target's server. Defaults to --from.")
@@ -61,8 +63,18 @@ def run_action(
     action, as_json = str(context.info_name), wants_json(output)
     modes.refuse_url_as_name(name, "--to")
     modes.refuse_unused_kubeconfig(name)
+    if name is not None and to is None:
+        modes.refuse(context, _URLS_ONLY)
+
+        from matriarch.cli.kubernetes.online_import import ImportArguments, run
+
+        arguments = ImportArguments(
+            action=action, name=name, source=source, yes=yes, offline=offline, rollback=not no_rollback
+        )
+        run(arguments, namespace, as_json=as_json)
+        return
     if name is not None or source is None or to is None:
-        usage("Pass --from URL and --to URL.")
+        usage("Pass --from URL and --to URL, or the NAME of a cluster in place of --to.")
     modes.refuse(context, {"namespace": "--namespace requires NAME, in Kubernetes."})
 
     from matriarch.cli.standalone import online_import

@@ -78,7 +78,7 @@ _ALWAYS_HIDDEN = frozenset({
 _HIDDEN_VALUES = frozenset({"env", "httpHeaders", "volumeAttributes", "options"})
 _ENV_REFERENCES = frozenset({"name", "valueFrom", "secretKeyRef"})
 _SQL_JOBS = frozenset({"migrate", "rehearse", "drill", "maintain"})
-_SQL_KINDS = frozenset({"Migration", "Database", "SearchIndex"})
+_SQL_KINDS = frozenset({"Migration", "Database", "SearchIndex", "Import"})
 
 
 def hide_credentials(text: str) -> str:

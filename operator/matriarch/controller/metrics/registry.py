@@ -63,6 +63,10 @@ HELP: Mapping[str, str] = {
     "matriarch_drill_replay_seconds": "Duration of WAL replay in the latest successful drill.",
     "matriarch_drill_rpo_seconds": "Data loss window (RPO) measured by the latest successful drill.",
     "matriarch_drill_rto_seconds": "Time until the data was usable (RTO) in the latest successful drill.",
+    "matriarch_import_blocked": "1 if an Import has not reached its stage, and is not copying or switching.",
+    "matriarch_import_lag_bytes": "WAL of an Import's writable side that the other side has not confirmed.",
+    "matriarch_import_retained_wal_bytes": "WAL that the slot of an Import retains.",
+    "matriarch_import_retained_wal_limit_bytes": "Retained WAL at which an Import drops its slot.",
     "matriarch_migration_failed": "1 if a Migration has stopped and needs manual intervention.",
     "matriarch_migration_pending": "Migrations that are not applied yet.",
     "matriarch_search_lag_bytes": "WAL that the worker of a SearchIndex has not confirmed.",
@@ -100,6 +104,9 @@ class Metrics:
     search_indexes: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
     """Gauges by namespace, cluster and SearchIndex."""
 
+    imports: dict[tuple[str, str, str], dict[str, float]] = field(default_factory=dict)
+    """Gauges by namespace, target cluster and Import."""
+
     seen: dict[Place, ClusterMetrics] = field(default_factory=dict)
     """The metrics of every DatabaseCluster, from its last watch event.
 
@@ -128,6 +135,10 @@ class Metrics:
     def forget_search_index(self, namespace: str, name: str) -> None:
         for key in [k for k in self.search_indexes if (k[0], k[2]) == (namespace, name)]:
             del self.search_indexes[key]
+
+    def forget_import(self, namespace: str, name: str) -> None:
+        for key in [k for k in self.imports if (k[0], k[2]) == (namespace, name)]:
+            del self.imports[key]
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
         """Render all metrics.
@@ -169,6 +180,7 @@ class Metrics:
         yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
         yield from _gauges(("namespace", "cluster", "migration"), self.migrations)
         yield from _gauges(("namespace", "cluster", "search_index"), self.search_indexes)
+        yield from _gauges(("namespace", "cluster", "import"), self.imports)
 
 
 @dataclass(frozen=True, slots=True)

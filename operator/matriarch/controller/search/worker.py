@@ -41,7 +41,7 @@ async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: 
         "ca.crt": pki.text(await env.kube.get("Secret", namespace, names.backup_tls(cluster.name)), "ca.crt"),
     }
     for key, login in (("stream.pem", source.slot), ("read.pem", source.reader)):
-        files[key] = _certificate(pki.text(existing["Secret"], key), signer, login, env.now())
+        files[key] = client_certificate(pki.text(existing["Secret"], key), signer, login, env.now())
     for desired in (
         search.secret(index, cluster, files),
         search.deployment(index, cluster, images[min(images)], config),
@@ -108,7 +108,7 @@ def _annotations(metadata: Object) -> set[tuple[str, str]]:
     return set((metadata.get("annotations") or {}).items())
 
 
-def _certificate(stored: str, signer: pki.Pair, login: str, now: datetime) -> str:
+def client_certificate(stored: str, signer: pki.Pair, login: str, now: datetime) -> str:
     """Return a certificate followed by its key: the stored one, unless it is old or from another CA."""
     issued = pki.describe(stored)
     if issued and now - issued.not_before < RENEW_AFTER and pki.signer(stored, signer.certificate):

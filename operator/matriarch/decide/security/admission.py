@@ -13,7 +13,7 @@ BINDING_LABELS = {"matriarch.dev/policy": "secret-references"}
 def secret_policy_findings(bindings: Sequence[Object]) -> list[Finding]:
     if any("Deny" in binding["spec"]["validationActions"] for binding in bindings):
         return []
-    title = "A DatabaseRole or SearchIndex can use Secrets that its author may not read"
+    title = "A DatabaseRole, SearchIndex or Import can use Secrets that its author may not read"
     fix = "Set the Helm value admissionPolicies.secretReferences to Deny."
     if not bindings:
         fix += " Without the admission policies, grant these kinds only to users who may read the namespace's Secrets."

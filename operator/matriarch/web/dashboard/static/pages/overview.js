@@ -52,9 +52,11 @@ function problems({ summary, conditions }) {
   );
   const [tone, label] = describeHealth(summary);
   const message = summary.message.startsWith(label) ? [summary.message] : [`${label}.`, summary.message];
+  const imported = conditions.find(({ type, message }) => type === "ImportHealthy" && message !== summary.message);
   return [
     tone !== "good" && notice(tone, ...message),
     urgent.map((condition) => notice("warning", `${format.words(condition.type)}.`, condition.message)),
+    imported && notice(imported.problem ? "warning" : "info", "Import.", imported.message),
   ];
 }
 

@@ -1,0 +1,199 @@
+"""`matriarch import ACTION NAME`: create or change an Import resource, and wait for the result."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from matriarch.cli import terminal
+from matriarch.cli.kubernetes.cluster import API, call, condition, get_cluster, is_true
+from matriarch.cli.kubernetes.kubeconfig import kubectl
+from matriarch.common import pki
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import size
+from matriarch.decide.online_import.holds import is_finished, side_of
+from matriarch.decide.online_import.stages import PROGRESSING, RETRY, VERIFY, can_request
+from matriarch.kube.client import Kube, Object
+from matriarch.resources import names
+
+POLL_SECONDS = 1.0
+PATIENCE = 360.0  # seconds in which the Import neither copies nor compares
+_STAGES = {
+    "check": "Checked",
+    "start": "Following",
+    "cutover": "CutOver",
+    "rollback": "RolledBack",
+    "finish": "Finished",
+}
+_QUESTIONS = {
+    "cutover": "Close the source and open the target?",
+    "rollback": "Close the target and reopen the source?",
+    "finish": "End the replication for good?",
+    "cancel": "Cancel the import? Clients of the target's pooler must return to the source first.",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImportArguments:
+    action: str
+    name: str  # of the Import, or of one of its clusters
+    source: str | None = field(default=None, repr=False)  # a URL, or the name of a cluster
+    yes: bool = False
+    offline: bool = False
+    rollback: bool = True
+
+
+def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool) -> None:
+    action = arguments.action
+    found = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
+    if found is not None and action in _QUESTIONS:
+        closing = _status(found).get("closing", "") if action in ("cutover", "rollback") else ""
+        terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
+    result = call(lambda kube, here: _execute(kube, here, arguments, found), namespace)
+    if as_json:
+        terminal.show_json(result)
+    else:
+        terminal.show(render(result, action) if result else "The import is cancelled. The source stays in use.")
+    if result and _has_failed(result, action):
+        raise SystemExit(terminal.Exit.DEGRADED)
+
+
+def render(resource: Object, action: str) -> str:
+    status, ready = _status(resource), condition(resource, "Ready")
+    facts = {
+        "Import": resource["metadata"]["name"],
+        "Phase": status.get("phase"),
+        "Writable": status.get("writable"),
+        "Lag": size(status["lagBytes"]) if "lagBytes" in status else None,
+        "Retained WAL": size(status["retainedWalBytes"]) if "retainedWalBytes" in status else None,
+        "Verified": status.get("verifiedAt"),
+        "Pause": f"{status['pauseMilliseconds'] / 1000:.2f} s" if "pauseMilliseconds" in status else None,
+        "Rollback": "available" if status.get("rollbackAvailable") else None,
+        "Roles without a password": ", ".join(status.get("rolesWithoutPassword", ())),
+    }
+    lines = [f"{label}: {value}" for label, value in facts.items() if value]
+    lines += [f"Copying {each['name']}: {each['percent']}%" for each in status.get("progress", {}).get("copying", ())]
+    if action in ("check", "start", "status"):
+        lines += [f"{each['severity']}: {each['message']} [{each['reason']}]" for each in status.get("findings", ())]
+    lines += [f"warning: {warning}" for warning in status.get("warnings", ())]
+    if action == "verify":
+        result = status["verification"]
+        lines += result.get("differences") or [f"The schemas and {result['rows']:,} rows are equal."]
+    elif ready:
+        lines.append(f"{ready['reason']}: {ready['message']}")
+    return "\n".join(map(terminal.printable, lines))
+
+
+def _has_failed(resource: Object, action: str) -> bool:
+    if action == "verify":
+        return bool(_status(resource)["verification"].get("differences"))
+    return not is_true(resource, "Ready") and condition(resource, "Ready").get("reason") not in PROGRESSING
+
+
+async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Object | None:
+    """Return the Import, or None if it is to be created. Refuse an action that does not fit its phase."""
+    name, action = arguments.name, arguments.action
+    named = [i for i in await kube.list("Import", namespace) if i["metadata"]["name"] == name or side_of(i, name)]
+    if not named:
+        if action in ("check", "start") and arguments.source:
+            return None
+        advice = f"Create one with `matriarch import start {name} --from URL`."
+        raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
+    found = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
+    own, phase = found["metadata"]["name"], _status(found).get("phase", "NotStarted")
+    if arguments.source and arguments.source != await _source_of(kube, namespace, found):
+        raise Refused(f"Import {own} has another source. Leave out --from, or delete that Import.", reason="BadSpec")
+    if not can_request(_STAGES.get(action, action), phase):
+        raise Refused(f"`{action}` does not apply to Import {own} in phase {phase}.", reason="WrongImportPhase")
+    return found
+
+
+async def _source_of(kube: Kube, namespace: str, resource: Object) -> str:
+    source = resource["spec"]["source"]
+    if "cluster" in source:
+        return str(source["cluster"])
+    return pki.text(await kube.get("Secret", namespace, source["secretName"]), source.get("key", "uri")).strip()
+
+
+async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found: Object | None) -> Object:
+    action, token = arguments.action, str(time.time_ns() // 1000)
+    name = found["metadata"]["name"] if found else arguments.name
+    if found is not None and action == "status":
+        return found
+    if found is not None and action == "cancel":
+        return await _cancel(kube, namespace, found)
+    if action == "verify":
+        await kube.patch("Import", namespace, name, {"metadata": {"annotations": {VERIFY: token}}})
+        return await _wait(kube, namespace, name, lambda i: _status(i).get("verification", {}).get("request") == token)
+    change = {"spec": _spec(arguments), "metadata": {"annotations": {RETRY: token}}}
+    await (kube.patch("Import", namespace, name, change) if found else _create(kube, namespace, arguments, change))
+
+    def is_settled(resource: Object) -> bool:
+        is_current = _status(resource).get("observedRetry") == token
+        return is_current and (is_true(resource, "Ready") or is_true(resource, "Stalled"))
+
+    try:
+        return await _wait(kube, namespace, name, is_settled)
+    finally:
+        if found is None and action == "check":
+            await kube.delete("Import", namespace, name)
+            await _wait(kube, namespace, name, lambda resource: not resource, is_quiet=True)
+
+
+def _spec(arguments: ImportArguments) -> Object:
+    options = {
+        "consent": arguments.yes and arguments.action == "start",
+        "offline": arguments.offline,
+        "rollback": None if arguments.rollback else {"enabled": False},
+    }
+    return {"stage": _STAGES[arguments.action], **{key: value for key, value in options.items() if value}}
+
+
+async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initial: Object) -> None:
+    """A URL goes into a Secret that is deleted with the Import."""
+    name, source = arguments.name, arguments.source or ""
+    secret = None if names.NAME.fullmatch(source) else f"{name}-source-{time.time_ns() // 1000:x}"
+    for cluster in (name,) if secret else (name, source):
+        await get_cluster(kube, namespace, cluster)
+    spec = {**initial["spec"], "cluster": name, "source": {"secretName": secret} if secret else {"cluster": source}}
+    metadata = {**initial["metadata"], "name": name, "namespace": namespace}
+    created = await kube.create({"kind": "Import", "metadata": metadata, "spec": spec})
+    if secret:
+        owners = names.owned_by({"apiVersion": API, "kind": "Import", **created["metadata"]})
+        metadata = {"name": secret, "namespace": namespace, "ownerReferences": owners}
+        await kube.create({"kind": "Secret", "metadata": metadata, "stringData": {"uri": source}})
+
+
+async def _cancel(kube: Kube, namespace: str, resource: Object) -> Object:
+    name, uid = resource["metadata"]["name"], resource["metadata"]["uid"]
+    await kube.delete("Import", namespace, name, uid=uid)
+    await _wait(kube, namespace, name, lambda each: not each)
+    for event in await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"}):
+        raise Refused(terminal.printable(event["message"]), reason="CleanupIncomplete")
+    return {}
+
+
+async def _wait(
+    kube: Kube, namespace: str, name: str, is_done: Callable[[Object], bool], *, is_quiet: bool = False
+) -> Object:
+    """`is_done` receives an empty object once the Import is deleted."""
+    deadline, shown = time.monotonic() + PATIENCE, None
+    while time.monotonic() < deadline:
+        await asyncio.sleep(POLL_SECONDS)
+        resource = await kube.get("Import", namespace, name) or {}
+        if is_done(resource):
+            return resource
+        if not resource:
+            raise Refused(f"Import {name} was deleted.", reason="NotFound")
+        working = condition(resource, "Reconciling")
+        if working and working["message"] != shown and not is_quiet:
+            terminal.note(terminal.printable(shown := working["message"]))
+        if working.get("reason") in PROGRESSING:
+            deadline = time.monotonic() + PATIENCE
+    raise Unavailable(f"The request stays in effect, but makes no progress. See `{kubectl()} describe import {name}`.")
+
+
+def _status(resource: Object) -> Object:
+    return resource.get("status") or {}

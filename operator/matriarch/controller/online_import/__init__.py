@@ -1,0 +1,1 @@
+"""Reconcile Import resources."""

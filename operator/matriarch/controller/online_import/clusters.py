@@ -1,0 +1,78 @@
+"""Read the clusters of an Import, and check that it may start."""
+
+from __future__ import annotations
+
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.online_import import Import
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.database.availability import is_replica, not_writable, unsupported
+from matriarch.controller.database.pooler import record_row_security, resets_sessions
+from matriarch.controller.env import Env
+from matriarch.controller.online_import.holds import list_imports
+from matriarch.decide.online_import.holds import rival
+from matriarch.decide.security.pooler import ROW_SECURITY
+from matriarch.jobs.import_spec import PoolerPod
+from matriarch.kube.client import Object
+
+
+def cluster_names(resource: Import) -> dict[str, str]:
+    """Return the names by side. An outside source has no entry."""
+    source = resource.spec.source.cluster
+    return {"target": resource.spec.cluster} | ({"source": source} if source else {})
+
+
+async def read_clusters(env: Env, resource: Import) -> dict[str, DatabaseCluster]:
+    clusters = {}
+    for side, name in cluster_names(resource).items():
+        found = await env.kube.get("DatabaseCluster", resource.metadata.namespace, name)
+        if found is None:
+            raise Unavailable(f"There is no DatabaseCluster {name} in this namespace.", reason="MissingCluster")
+        clusters[side] = cluster = DatabaseCluster.model_validate(found)
+        if cluster.is_sqlite:
+            raise Refused(f"{name} is a SQLite cluster. Use `matriarch move`.", reason="UnsupportedCluster")
+        if unsupported(cluster) or is_replica(cluster):
+            message = f"{name} is a replica, multi-primary or sharded cluster, or a member of one."
+            raise Refused(f"{message} An Import needs ordinary clusters.", reason="UnsupportedCluster")
+    return clusters
+
+
+async def deleted_sides(env: Env, resource: Import) -> tuple[str, ...]:
+    namespace, named = resource.metadata.namespace, cluster_names(resource).items()
+    return tuple([side for side, name in named if await env.kube.get("DatabaseCluster", namespace, name) is None])
+
+
+async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -> None:
+    """Raise Refused or Unavailable unless the first worker may start."""
+    namespace = found["metadata"]["namespace"]
+    if other := rival(found, await list_imports(env, namespace)):
+        raise Refused(f"Import {other} uses one of these clusters. Finish or delete it.", reason="Conflict")
+    owners = {side: fill(cluster.name, cluster.spec).owner for side, cluster in clusters.items()}
+    if len(set(owners.values())) > 1:
+        message = f"Create the target with the source's bootstrap.owner, {owners['source']}."
+        raise Refused(message, reason="OwnerDiffers")
+    migrations = await env.kube.list("Migration", namespace)
+    migrating = {m["spec"]["cluster"] for m in migrations if ((m.get("status") or {}).get("run") or {}).get("step")}
+    for cluster in clusters.values():
+        if verdict := await not_writable(cluster, env):
+            raise Unavailable(verdict.message, reason=verdict.reason)
+        upgrade = cluster.status.major_upgrade
+        if cluster.name in migrating or (upgrade is not None and upgrade.phase == "Running"):
+            raise Unavailable(f"Waiting for a Migration or upgrade of {cluster.name}.", reason="ClusterNotReady")
+
+
+async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) -> None:
+    """The source's policies arrive with its tables, so the target's pooler must keep tenants apart too."""
+    source, target = clusters.get("source"), clusters["target"]
+    if source and (ROW_SECURITY in source.metadata.annotations or await resets_sessions(source, env)):
+        await record_row_security(env, {"metadata": target.metadata.model_dump()})
+
+
+async def pooler_pods(env: Env, resource: Import) -> tuple[PoolerPod, ...]:
+    found = []
+    for side, name in cluster_names(resource).items():
+        for pod in await env.kube.list("Pod", resource.metadata.namespace, {"matriarch.dev/pooler-of": name}):
+            metadata, status = pod["metadata"], pod.get("status") or {}
+            if status.get("podIP") and status.get("phase") not in ("Succeeded", "Failed"):
+                found.append(PoolerPod(side, metadata["name"], status["podIP"], "deletionTimestamp" in metadata))
+    return tuple(found)

@@ -1,0 +1,137 @@
+"""Reconcile an Import: run its worker, give the poolers their routes, and clean up when it is deleted.
+
+The controller never connects to a source. The state of the import is in the databases, and only the worker changes it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+
+from matriarch.api.model import refusals
+from matriarch.api.online_import import Import
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.controller.env import Env
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.online_import import clusters
+from matriarch.controller.online_import.credentials import ImportCredentials
+from matriarch.controller.online_import.objects import ImportObjects
+from matriarch.controller.online_import.status import notify_clusters, worker_verdict, write_status
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import reconciles
+from matriarch.decide.online_import.stages import DELETED, RETRY, VERIFY
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.jobs.import_spec import Report, Request
+from matriarch.kube.client import Object
+from matriarch.kube.errors import Forbidden, Invalid
+
+FINALIZER = "matriarch.dev/end-import"
+POLL = 6.0  # seconds; each report of the worker also causes a reconcile
+FINISHED_POLL = 30.0
+CLEANUP_TIMEOUT = 300.0
+
+
+@reconciles("Import")
+async def reconcile_import(key: Key, env: Env) -> float | None:
+    found = await env.kube.get("Import", key.namespace, key.name)
+    if found is None or ("deletionTimestamp" in found["metadata"] and not _has_finalizer(found)):
+        METRICS.forget_import(key.namespace, key.name)
+        return None
+    resource = Import.model_validate(found)
+    objects = ImportObjects(env, resource)
+    report = await objects.read_report()
+    fields = report.status if report and report.status else found.get("status") or {}
+    if resource.metadata.deletion_timestamp and await _may_release(env, found, resource, report, fields):
+        await objects.remove_worker()
+        await _set_finalizer(env, found, present=False)
+        notify_clusters(env, resource)
+        return 0
+    # GitOps tools create a finished Import again, without its status.
+    is_record = resource.spec.stage == "Finished" and "phase" not in fields and not _has_finalizer(found)
+    if is_record or "Finished" in (fields.get("phase"), resource.status.phase):
+        await _keep_finished(env, found, resource, {**fields, "phase": "Finished"})
+        return FINISHED_POLL
+    request = await _request(env, resource)
+    if obstacle := await _run_worker(env, found, resource, request):
+        await objects.update_request(request)
+    await write_status(env, found, obstacle or worker_verdict(key.name, report, request, env.now()), fields)
+    return POLL
+
+
+async def _request(env: Env, resource: Import) -> Request:
+    metadata = resource.metadata
+    return Request(
+        stage=DELETED if metadata.deletion_timestamp else resource.spec.stage or "Following",
+        generation=metadata.generation,
+        retry=metadata.annotations.get(RETRY, "")[:256],
+        verify=metadata.annotations.get(VERIFY, "")[:256],
+        deleted_sides=await clusters.deleted_sides(env, resource),
+        poolers=await clusters.pooler_pods(env, resource),
+    )
+
+
+async def _run_worker(env: Env, found: Object, resource: Import, request: Request) -> Verdict | None:
+    """Return the obstacle, if there is one. It never stops a running worker, which must still cap the slot."""
+    try:
+        if problems := refusals(resource.spec, "spec"):
+            return Verdict(Readiness.STALLED, "InvalidSpec", " ".join(problems))
+        both = await clusters.read_clusters(env, resource)
+        if not _has_finalizer(found):
+            await clusters.admit(env, found, both)
+            await clusters.inherit_session_reset(env, both)
+            await _set_finalizer(env, found, present=True)
+        await ImportObjects(env, resource).apply_worker(both, request)
+    except (Refused, Unavailable) as error:
+        if error.reason == "Unavailable":  # the API server
+            raise
+        return Verdict(Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING, error.reason, str(error))
+    except (Forbidden, Invalid) as error:
+        return Verdict(Readiness.STALLED, "ObjectRefused", str(error))
+    return None
+
+
+async def _keep_finished(env: Env, found: Object, resource: Import, fields: Object) -> None:
+    """Remove the worker. The closed side's pooler keeps forwarding, so its route follows changes of passwords."""
+    objects, writable = ImportObjects(env, resource), fields.get("writable")
+    message = "It was created in stage Finished, so nothing was imported or checked."
+    if writable:
+        message = f"The {writable} accepts writes. The other side is read-only and no longer updated."
+    await write_status(env, found, Verdict(Readiness.READY, "Finished", message), fields)
+    if _has_finalizer(found):
+        await objects.remove_worker()
+        if live := clusters.cluster_names(resource).get(writable or ""):
+            await objects.remove_route(live)
+        if current := await env.kube.get("Import", resource.metadata.namespace, resource.metadata.name):
+            await _set_finalizer(env, current, present=False)
+    closed = "target" if writable == "source" else "source"
+    with suppress(Refused, Unavailable):  # the closed cluster has usually been deleted
+        both = await clusters.read_clusters(env, resource)
+        if closed in both and both[closed].spec.pooler is not None:
+            await objects.apply_route(both[closed], await ImportCredentials(env, resource, both).route(closed))
+
+
+async def _may_release(env: Env, found: Object, resource: Import, report: Report | None, fields: Object) -> bool:
+    phase = fields.get("phase", "NotStarted")
+    if phase in ("Finished", "Cancelled") or (phase == "NotStarted" and not (report and report.needs_cleanup)):
+        return True
+    waited = env.now() - datetime.fromisoformat(found["metadata"]["deletionTimestamp"])
+    can_clean_up = await ImportObjects(env, resource).has_worker() or not await clusters.deleted_sides(env, resource)
+    if can_clean_up and waited.total_seconds() < CLEANUP_TIMEOUT:
+        return False
+    message = (
+        "The worker could not clean up both sides. A slot named import_… may still retain WAL: run "
+        f"`matriarch import cancel` or `finish` with --from and --to. {report.message if report else ''}"
+    )
+    await env.recorder.record(found, "CleanupIncomplete", message, kind="Warning")
+    return True
+
+
+def _has_finalizer(found: Object) -> bool:
+    return FINALIZER in (found["metadata"].get("finalizers") or ())
+
+
+async def _set_finalizer(env: Env, found: Object, *, present: bool) -> None:
+    metadata = found["metadata"]
+    others = [name for name in metadata.get("finalizers") or () if name != FINALIZER]
+    change = {"resourceVersion": metadata["resourceVersion"], "finalizers": others + [FINALIZER] * present}
+    await env.kube.patch("Import", metadata["namespace"], metadata["name"], {"metadata": change})

@@ -1,0 +1,70 @@
+"""Write the status, events and metrics of an Import."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from matriarch.api.online_import import DEFAULT_WAL_CAP, Import
+from matriarch.common.units import quantity
+from matriarch.controller.backup.status import rfc3339
+from matriarch.controller.cluster import dependants
+from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.online_import.clusters import cluster_names
+from matriarch.decide.conditions import conditions, readiness_conditions
+from matriarch.decide.online_import.stages import PROGRESSING, RETRY
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.jobs.import_spec import Report, Request
+from matriarch.kube.client import Object
+from matriarch.resources.online_import import IMPORT_OF
+
+REPORT_EXPIRY = 90.0  # seconds
+
+
+def worker_verdict(name: str, report: Report | None, request: Request, now: datetime) -> Verdict:
+    if report is None or now.timestamp() - report.time > REPORT_EXPIRY:
+        message = f"Waiting for the worker. If this lasts, see `kubectl describe pod -l {IMPORT_OF}={name}`."
+        return Verdict(Readiness.WORKING, "WorkerUnavailable", message)
+    if report.request != request.id:
+        return Verdict(Readiness.WORKING, "Starting", "Waiting for the worker to take up the request.")
+    return Verdict(Readiness(report.readiness), report.reason, report.message)
+
+
+async def write_status(env: Env, found: Object, verdict: Verdict, fields: Object) -> None:
+    resource, previous = Import.model_validate(found), found.get("status") or {}
+    metadata, now = resource.metadata, rfc3339(env.now())
+    stored = conditions(previous.get("conditions") or (), readiness_conditions(verdict), metadata.generation, now)
+    status = {"phase": "NotStarted", **fields, "observedGeneration": metadata.generation, "conditions": stored}
+    if RETRY in metadata.annotations:
+        status["observedRetry"] = metadata.annotations[RETRY][:256]
+    METRICS.imports[metadata.namespace, resource.spec.cluster, metadata.name] = import_gauges(
+        status, verdict, resource.spec.max_retained_wal
+    )
+    if status == previous:
+        return
+    target = {key: found["metadata"][key] for key in ("name", "namespace", "uid")}
+    await env.kube.apply_status({"kind": "Import", "metadata": target, "status": status}, manager=MANAGER)
+    if stored != previous.get("conditions"):
+        notify_clusters(env, resource)
+    is_new = verdict.reason not in {each.reason for each in resource.status.conditions}
+    if is_new and verdict.standing is not Readiness.WORKING:
+        is_ready = verdict.standing is Readiness.READY
+        await env.recorder.record(found, verdict.reason, verdict.message, kind="Normal" if is_ready else "Warning")
+
+
+def notify_clusters(env: Env, resource: Import) -> None:
+    for name in cluster_names(resource).values():
+        env.enqueue(dependants.KIND, resource.metadata.namespace, name)
+
+
+def import_gauges(status: Object, verdict: Verdict, wal_cap: str | None) -> dict[str, float]:
+    if status["phase"] == "Finished":
+        return {}
+    is_blocked = verdict.standing is not Readiness.READY and verdict.reason not in PROGRESSING
+    gauges = {
+        "matriarch_import_blocked": is_blocked,
+        "matriarch_import_lag_bytes": status.get("lagBytes"),
+        "matriarch_import_retained_wal_bytes": status.get("retainedWalBytes"),
+        "matriarch_import_retained_wal_limit_bytes": quantity(wal_cap or DEFAULT_WAL_CAP),
+    }
+    return {name: float(value) for name, value in gauges.items() if value is not None}

@@ -1,0 +1,85 @@
+"""What the controller and the worker of an Import exchange: a Secret with its task, and a ConfigMap with its report."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+CONFIG_KEY, REQUEST_KEY, REPORT_KEY = "config.json", "request.json", "report.json"
+REPORT_INTERVAL = 5.0  # seconds
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Endpoint:
+    url: str = field(repr=False)
+    ca: str = ""
+    certificate: str = field(default="", repr=False)
+    """The superuser's certificate and key. Only a cluster has this and the following fields."""
+    replication_password: str = field(default="", repr=False)
+    pooler_name: str = ""  # in the poolers' certificate
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Config:
+    source: Endpoint
+    target: Endpoint
+    owner: str
+    max_retained_bytes: int
+    target_free_bytes: int | None = None
+    offline: bool = False
+    consent: bool = False
+    rollback: bool = True
+    rollback_host: str | None = None
+    rollback_port: int | None = None
+    leave_behind: tuple[str, ...] = ()
+    passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    longest_drain: float = 3.0  # seconds for which poolers may wait for open transactions
+
+
+@dataclass(frozen=True, slots=True)
+class PoolerPod:
+    side: str
+    name: str
+    address: str
+    is_leaving: bool = False
+    port: int = 7443
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """The part of the task that can be written even when a cluster or the source's Secret no longer exists."""
+
+    stage: str
+    generation: int = 0
+    retry: str = ""
+    verify: str = ""
+    deleted_sides: tuple[str, ...] = ()  # whose cluster no longer exists, and needs no clean-up
+    poolers: tuple[PoolerPod, ...] = ()
+
+    @property
+    def id(self) -> str:
+        return f"{self.generation}/{self.stage}/{self.retry}"
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """Why the request with this ID is not attempted again."""
+
+    request: str
+    reason: str
+    message: str
+
+
+@dataclass(slots=True, kw_only=True)
+class Report:
+    """A restarted worker continues from its last report."""
+
+    request: str = ""  # the ID of the request that the verdict refers to
+    readiness: str = "Working"
+    reason: str = "Starting"
+    message: str = "The worker is starting."
+    status: dict[str, Any] = field(default_factory=dict)  # fields of the resource's status
+    needs_cleanup: bool = False  # stored before the first change to a server
+    refusal: Refusal | None = None
+    handled_retry: str = ""  # the last value of `retry` that can no longer cause a new copy
+    time: float = 0.0

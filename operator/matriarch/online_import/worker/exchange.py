@@ -1,0 +1,38 @@
+"""Read the worker's task and write its report. The task is not mounted, because a mounted Secret lags by a minute."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import time
+
+from matriarch.common.documents import from_document, to_document
+from matriarch.common.errors import Unavailable
+from matriarch.jobs.import_spec import CONFIG_KEY, REPORT_KEY, REQUEST_KEY, Config, Report, Request
+from matriarch.kube.client import Kube
+
+
+class Exchange:
+    """The methods raise Unavailable or ApiError."""
+
+    def __init__(self, kube: Kube, namespace: str, name: str) -> None:
+        self._kube, self._namespace, self._name = kube, namespace, name
+        self._lock = asyncio.Lock()
+
+    async def read_task(self) -> tuple[Config, Request]:
+        secret = await self._kube.get("Secret", self._namespace, self._name)
+        if secret is None:
+            raise Unavailable(f"Secret {self._name} does not exist.")
+        config, request = (json.loads(base64.b64decode(secret["data"][key])) for key in (CONFIG_KEY, REQUEST_KEY))
+        return from_document(Config, config), from_document(Request, request)
+
+    async def read_report(self) -> Report:
+        found = await self._kube.get("ConfigMap", self._namespace, self._name) or {}
+        return from_document(Report, json.loads((found.get("data") or {}).get(REPORT_KEY, "{}")))
+
+    async def write_report(self, report: Report) -> None:
+        async with self._lock:
+            report.time = time.time()
+            data = {REPORT_KEY: json.dumps(to_document(report))}
+            await self._kube.patch("ConfigMap", self._namespace, self._name, {"data": data})

@@ -1,0 +1,56 @@
+"""An Import against a real API server. Its clusters exist only as resources and Secrets."""
+
+import json
+
+import pytest
+
+from matriarch.common import pki
+from matriarch.controller.online_import.reconcile import reconcile_import
+from matriarch.controller.queue import Key
+from matriarch.online_import.worker.exchange import Exchange
+from tests.apiserver.backup_world import condition
+
+
+class Imports:
+    """The Import `shop` into the cluster `orders`."""
+
+    def __init__(self, world):
+        self.world, self.kube, self.namespace = world, world.kube, world.namespace
+        self.exchange = Exchange(world.kube, world.namespace, "shop-import")
+
+    async def cluster(self, name, authority=None, password="secret", **spec):
+        authority = authority or pki.create_ca(name, self.namespace, self.world.env.now())
+        await self.world.cluster(name, stores=[], **spec)
+        for suffix, data in {
+            "ca": {"tls.crt": authority.certificate, "tls.key": authority.key, "heartbeat.key": name},
+            "backup-tls": {"ca.crt": authority.certificate},
+            "app": {"username": "app", "password": password},
+        }.items():
+            await self.world.make("Secret", f"{name}-{suffix}", stringData=data)
+
+    async def create(self, name="shop", **spec):
+        await self.world.make("Import", name, {"cluster": "orders", "source": {"cluster": "old"}, **spec})
+
+    async def get(self, kind="Import", name="shop"):
+        return await self.kube.get(kind, self.namespace, name)
+
+    async def change(self, **spec):
+        await self.kube.patch("Import", self.namespace, "shop", {"spec": spec})
+
+    async def delete(self, kind="Import", name="shop"):
+        await self.kube.delete(kind, self.namespace, name)
+
+    async def route(self, cluster):
+        secret = await self.get("Secret", f"{cluster}-pooler-route")
+        return secret and json.loads(pki.text(secret, "route.json"))
+
+    async def reconcile(self, name="shop"):
+        """Return the reason of Ready, or None if the resource is gone."""
+        await reconcile_import(Key("Import", self.namespace, name), self.world.env)
+        found = await self.get(name=name)
+        return found and condition(found, "Ready")[1]
+
+
+@pytest.fixture
+def imports(world):
+    return Imports(world)

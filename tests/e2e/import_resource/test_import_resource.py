@@ -1,0 +1,129 @@
+"""Imports on real clusters, while clients write through every pooler Pod and tolerate no error."""
+
+import asyncio
+import contextlib
+import json
+
+import asyncpg
+import pytest
+
+from dev.applications.prisma_shop import PrismaShop
+from dev.imports import Import, as_superuser, hosted_database, pooled
+from dev.kubectl import condition, holds, wait
+from dev.product import Cluster, resource
+from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, writing
+
+pytestmark = pytest.mark.timeout(600, func_only=True)
+
+NUMBERS = "SELECT array_agg(number ORDER BY number) FROM writes"
+AUDITED = "SELECT count(*) FROM audit.audit_log WHERE table_name = 'writes'"
+PROTECTION = {
+    "audit": {"tables": ["writes"]},
+    "rowSecurity": [{"table": "writes", "policies": [{"name": "counted", "using": "number >= 0"}]}],
+}
+
+
+def under_load(scenario, *clusters):
+    """Run the scenario, and return the acknowledged numbers."""
+
+    async def run():
+        async with contextlib.AsyncExitStack() as stack:
+            clients = []
+            for cluster in clusters:
+                for address in ready_poolers(cluster):
+                    uri = cluster.credentials()["pooler-uri"]
+                    clients.append(await asyncpg.connect(uri, host=address, command_timeout=40))
+                    stack.push_async_callback(clients[-1].close, timeout=5)
+            async with writing(*clients) as load:
+                await load.continues()
+                await asyncio.to_thread(scenario)
+            return sorted(load.acknowledged)
+
+    return asyncio.run(run())
+
+
+def kill(cluster, *selection):
+    cluster.kubectl.run("delete", "pod", *selection, "-n", cluster.namespace, "--grace-period=0", "--force")
+
+
+def test_a_hosted_database_comes_in_through_a_failover(kubectl, namespace):
+    provider, target = Cluster(kubectl, namespace, "provider"), Cluster(kubectl, namespace, "shop")
+    provider.apply(instances=1)
+    target.apply(instances=2, pooler={})
+    provider.wait_ready()
+    source, imported = hosted_database(provider, "old-database"), Import(target)
+    source.execute(TABLE)
+    imported.create(source={"secretName": "old-database"})
+    target.wait_ready()
+    imported.reach("Following")
+    kill(target, "-l", "matriarch.dev/pooler-of=shop")  # a new pooler finds the source by itself
+    wait("the new poolers", lambda: len(ready_poolers(target)) == 2, timeout=90)
+    assert condition(target.get(), "ImportHealthy")["status"] == "True"
+
+    def scenario():
+        former = target.primary
+        kill(target, former)
+        wait("a new primary", lambda: target.status().get("primary") not in (None, former), timeout=120)
+        target.wait_ready()
+        wait("a comparison after the failover", lambda: imported.get()["status"].get("verifiedAt"), timeout=90)
+        print(status := imported.reach("CutOver"))
+        assert (status["writable"], status["rollbackAvailable"]) == ("target", True)
+        with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
+            source.execute("DELETE FROM writes")
+        newest = target.database().value("SELECT max(id) FROM writes")
+        wait("the way back", lambda: source.value("SELECT max(id) FROM writes") > newest, timeout=60)
+        shown = kubectl.run("logs", "deployment/shop-import", "-n", namespace)
+        shown += kubectl.run("get", "imports,events,pods,configmaps", "-n", namespace, "-o", "json")
+        assert source.uri.split(":")[2].partition("@")[0] not in shown
+        imported.reach("Finished")
+
+    assert under_load(scenario, target) == target.database().value(NUMBERS)
+    assert as_superuser(provider, LEFTOVERS, database="store") + as_superuser(target, LEFTOVERS, database="app") == ""
+
+
+def ready_poolers(cluster):
+    pods = cluster.kubectl.list("pod", cluster.namespace, f"matriarch.dev/pooler-of={cluster.name}")
+    return [
+        pod["status"]["podIP"] for pod in pods if holds(pod, "Ready") and "deletionTimestamp" not in pod["metadata"]
+    ]
+
+
+def shop_at(database):
+    ((name, address),) = database.names.items()
+    return PrismaShop(database.uri.replace(name, address).partition("?")[0] + "?sslmode=no-verify")
+
+
+def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl, namespace, postgres_18):
+    old, new = Cluster(kubectl, namespace, "old"), Cluster(kubectl, namespace, "new")
+    pooler = {"instances": 1, "resetSessions": True}
+    old.apply(instances=2, size="2Gi", pooler=pooler)
+    new.apply(instances=1, version="18", pooler=pooler, bootstrap={"database": "shop"})
+    old.wait_ready()
+    shop, imported = shop_at(pooled(old)), Import(new)
+    old.database().execute(f"{next(shop.migrations.glob('*/migration.sql')).read_text()}; {TABLE}")
+    shop.populate(users=4)
+    kubectl.apply(resource("Database", "app", {"cluster": "old", **PROTECTION}), namespace=namespace)
+    wait("the audit trail", lambda: holds(kubectl.get("database", "app", namespace), "Ready"), timeout=60)
+    imported.create(source={"cluster": "old"}, consent=True)
+    imported.reach("Following")
+    pooled(new)
+    version = "SELECT current_setting('server_version_num')::int / 10000"
+
+    def scenario():
+        before = shop.use()
+        imported.request("CutOver")
+        phase = "SELECT state FROM matriarch_import.state"
+        wait("the cut-over", lambda: json.loads(old.database().value(phase))["phase"] != "Following", timeout=60)
+        kill(new, "-l", "matriarch.dev/import-of=new")
+        print(imported.reach("CutOver"))
+        assert pooled(old).value(version) == 18
+        assert shop.use().order_id > before.order_id
+        on_18 = shop.dumpdata()
+        print(imported.reach("RolledBack"))
+        assert (pooled(new).value(version), shop.dumpdata()) == (17, on_18)
+        imported.reach("Finished")
+
+    acknowledged = under_load(scenario, old, new)
+    assert old.database().value(NUMBERS) == acknowledged
+    assert as_superuser(old, AUDITED, database="app") == str(len(acknowledged))
+    assert as_superuser(old, LEFTOVERS, database="app") + as_superuser(new, LEFTOVERS, database="shop") == ""

@@ -1,0 +1,40 @@
+"""The options and the text output of `matriarch import ACTION NAME`."""
+
+import pytest
+from typer.testing import CliRunner
+
+from matriarch.cli.kubernetes import kubeconfig, online_import
+from matriarch.cli.main import app
+from matriarch.cli.terminal import Exit
+
+URL = "postgresql://shop:hunter2@db.invalid/shop"
+
+
+@pytest.mark.parametrize("action", ["check", "start", "status", "verify", "cutover", "rollback", "finish", "cancel"])
+def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
+    calls, file = [], tmp_path / "config"
+    file.touch()
+    monkeypatch.setattr(online_import, "run", lambda given, *_, **__: calls.append((given, kubeconfig.chosen())))
+
+    def exit_code(*options):
+        result = CliRunner().invoke(app, ["import", action, "orders", *options])
+        assert "hunter2" not in result.output
+        return result.exit_code
+
+    for option in (("--to", URL), ("--to-peer", URL), ("--from-peer", URL), ("--timeout", "5")):
+        assert exit_code(*option) == Exit.USAGE
+    assert exit_code("--offline", "--no-rollback", "--context", "east", "--kubeconfig", str(file)) == Exit.OK
+    ((arguments, choice),) = calls
+    assert arguments == online_import.ImportArguments(action=action, name="orders", offline=True, rollback=False)
+    assert (choice.context, choice.file) == ("east", str(file))
+
+
+def test_the_status_shows_progress_and_findings_without_control_characters():
+    status = {
+        "phase": "Copying",
+        "retainedWalBytes": 3 << 20,
+        "progress": {"copying": [{"name": "public.\x1b[2Jorders", "percent": 40}]},
+        "findings": [{"severity": "warning", "reason": "OwnerChanges", "message": "The owner changes."}],
+    }
+    text = online_import.render({"metadata": {"name": "shop"}, "status": status}, "status")
+    assert [part in text for part in ("orders: 40%", "3.0 MiB", "OwnerChanges", "\x1b")] == [True, True, True, False]
