@@ -7,6 +7,7 @@ from tests.refused_backups import BACKUPS
 from tests.refused_clusters import CLUSTERS
 from tests.refused_customization import CUSTOMIZATION
 from tests.refused_databases import DATABASES
+from tests.refused_imports import IMPORTS
 from tests.refused_maintenance import MAINTENANCE
 from tests.refused_migrations import MIGRATIONS
 from tests.refused_replication import REPLICATION
@@ -25,6 +26,7 @@ BAD: tuple[Bad, ...] = (
     *MIGRATIONS,
     *MAINTENANCE,
     *SEARCH,
+    *IMPORTS,
     *DATABASES,
     *ROLES,
 )

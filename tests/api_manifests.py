@@ -33,6 +33,7 @@ MINIMAL: dict[str, Object] = {
     "MaintenanceSchedule": {"cluster": "orders"},
     "Migration": {"cluster": "orders", "source": {"image": {"name": "shop:1"}}},
     "Database": {"cluster": "orders"},
+    "Import": {"cluster": "orders", "source": {"secretName": "old-database"}},
     "SearchIndex": {"cluster": "orders", "table": "items", "target": {"url": "https://search:9200", "index": "items"}},
 }
 

@@ -213,20 +213,22 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # The operator copies a DatabaseRole's password, and sends a SearchIndex's credentials to its URL.
+  # The operator copies a DatabaseRole's password, and sends the credentials of a SearchIndex or Import to a URL.
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
       - apiGroups: [matriarch.dev]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
-        resources: [databaseroles, searchindexes]
+        resources: [databaseroles, searchindexes, imports]
   variables:
     # For the new and the old object, each use of a Secret: its name, then whatever decides what is sent, and where.
     - name: uses
       expression: >-
         [dyn(object), dyn(oldObject)].map(o, o == null ? dyn({}) : o.spec).map(s, [
         [s.?password.?secretKeyRef.?name.orValue(''), s.?password.?secretKeyRef.?key.orValue('password')],
+        [s.?source.?secretName.orValue(''), s.?source.?key.orValue('uri')],
+        [s.?passwords.?secretName.orValue('')],
         [s.?target.?ca.?secretName.orValue(''), s.?target.?ca.?key.orValue('ca.crt')],
         [s.?target.?credentials.?secretName.orValue(''), s.?target.?url.orValue(''),
         s.?target.?ca.?secretName.orValue(''), s.?target.?ca.?key.orValue('ca.crt')]])

@@ -10,7 +10,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes, imports]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -23,6 +23,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, databaseclusters/scale, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes]
+    resources: [databaseclusters, databaseclusters/scale, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes, imports]
     verbs: [create, update, patch, delete]
 {{- end }}

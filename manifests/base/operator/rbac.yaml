@@ -10,7 +10,7 @@ rules:
   # Users write these resources. The operator also creates a schedule's Backups, a Restore's new cluster,
   # and the Backup and Restore of a Migration.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations, databases, databaseroles, maintenanceschedules, searchindexes, imports]
     verbs: [get, list, watch]
   - apiGroups: [matriarch.dev]
     resources: [databaseclusters, backups, restores]
@@ -25,9 +25,9 @@ rules:
   - apiGroups: [matriarch.dev]
     resources: [backupschedules]
     verbs: [create, delete, patch]
-  # A finalizer lets the operator drop a database or role whose deletion policy asks for that, and the slot of a SearchIndex.
+  # A finalizer lets the operator drop a database or role whose deletion policy asks for that, and the slot of a SearchIndex or Import.
   - apiGroups: [matriarch.dev]
-    resources: [databases, databaseroles, searchindexes]
+    resources: [databases, databaseroles, searchindexes, imports]
     verbs: [patch]
   # A MaintenanceSchedule requests restore drills with an annotation.
   - apiGroups: [matriarch.dev]
@@ -39,11 +39,11 @@ rules:
     resources: [restores]
     verbs: [patch, delete]
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status, databases/status, databaseroles/status, maintenanceschedules/status, searchindexes/status]
+    resources: [databaseclusters/status, backups/status, backupschedules/status, restores/status, migrations/status, databases/status, databaseroles/status, maintenanceschedules/status, searchindexes/status, imports/status]
     verbs: [get, patch]
   # Needed to set blockOwnerDeletion where the API server enforces owner reference permissions.
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers, migrations/finalizers, databases/finalizers, databaseroles/finalizers, maintenanceschedules/finalizers, searchindexes/finalizers]
+    resources: [databaseclusters/finalizers, backups/finalizers, backupschedules/finalizers, restores/finalizers, migrations/finalizers, databases/finalizers, databaseroles/finalizers, maintenanceschedules/finalizers, searchindexes/finalizers, imports/finalizers]
     verbs: [update]
   # The objects that make up a cluster. Each cluster's Role gives its agents some of these permissions for its own
   # objects, and the operator can grant only permissions that it has.

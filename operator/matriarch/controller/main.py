@@ -24,6 +24,7 @@ import matriarch.controller.cluster.reconcile
 import matriarch.controller.database.reconcile
 import matriarch.controller.maintenance.reconcile
 import matriarch.controller.migration.reconcile
+import matriarch.controller.online_import.reconcile
 import matriarch.controller.restore.reconcile
 import matriarch.controller.role.reconcile
 import matriarch.controller.schedule.reconcile

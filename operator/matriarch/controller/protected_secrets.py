@@ -1,4 +1,4 @@
-"""Keep a DatabaseRole or SearchIndex from using the Secrets that give control over a cluster or its backups.
+"""Keep a DatabaseRole, SearchIndex or Import from using the Secrets that give control over a cluster or its backups.
 
 The operator copies a role's password into another Secret, and a search worker sends its credentials to any URL. The
 right to create these kinds must not include the superuser's password, a CA's key or a backup key.
@@ -13,6 +13,7 @@ from matriarch.common.errors import Refused
 from matriarch.controller.backup.encryption_key import KEY_ID, generated_secret_name, read_key
 from matriarch.kube.client import Kube, Object
 from matriarch.resources import names
+from matriarch.resources.online_import import IMPORT_OF
 from matriarch.resources.store_secrets import KEY
 
 _BACKUP_KEY = "a backup key"
@@ -48,6 +49,8 @@ def protected_content(
     """Return what makes the Secret unusable, or None. `key_entries` are its entries that serve as backup keys. Pure."""
     metadata = (secret or {}).get("metadata") or {}
     labels = metadata.get("labels") or {}
+    if IMPORT_OF in labels:
+        return f"the credentials of Import {labels[IMPORT_OF]}"
     former = [labels[label] for label in (names.CLUSTER_LABEL, names.BACKUP_OF_LABEL) if label in labels]
     for cluster in (*clusters, *former):  # A Secret can outlive its cluster.
         contents = {

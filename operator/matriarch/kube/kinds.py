@@ -85,6 +85,7 @@ KINDS: Mapping[str, Kind] = _table(
     Kind("DatabaseRole", GROUP, VERSION, "databaseroles"),
     Kind("MaintenanceSchedule", GROUP, VERSION, "maintenanceschedules"),
     Kind("SearchIndex", GROUP, VERSION, "searchindexes"),
+    Kind("Import", GROUP, VERSION, "imports"),
 )
 
 

@@ -362,6 +362,7 @@ BUILT = {
     ("apply_status", "Database"),  # database/
     ("apply_status", "DatabaseRole"),  # role/
     ("apply_status", "SearchIndex"),  # search/
+    ("apply_status", "Import"),  # online_import/
     ("patch", "Database"),  # its finalizer
     ("patch", "DatabaseRole"),  # its finalizer
     ("list", "NetworkPolicy"),  # kube/security_facts.py

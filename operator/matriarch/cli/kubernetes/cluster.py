@@ -164,6 +164,8 @@ def render_status(obj: Object, now: datetime) -> str:
         lines.append("   ".join(parts))
     lines.append("backup      " + _backup_line(obj, now))
     lines += _recovery_lines(obj, now) if members(obj) else []
+    if is_true(obj, "ImportHealthy"):
+        lines.append(f"import      {condition(obj, 'ImportHealthy')['message']}")
     switchover = state.get("switchover") or {}
     if switchover.get("state") == "running":
         lines.append(f"switchover  to {switchover.get('to')} is running")

@@ -1,4 +1,4 @@
-"""Repeat the faults of a cluster's Databases and MaintenanceSchedules as conditions of the cluster.
+"""Repeat the faults of a cluster's Databases and MaintenanceSchedules, and the state of its Import, as conditions.
 
 `matriarch status`, the dashboard and the alerts read only the cluster. This reconciler runs only while there is a
 fault. It then polls, because a deleted resource no longer names its cluster.
@@ -10,10 +10,12 @@ from contextlib import suppress
 
 from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.env import Env
+from matriarch.controller.online_import.holds import list_imports
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.cluster.dependants import maintenance_fault, merge_faults, protection_fault
 from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.online_import import holds
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 
@@ -22,7 +24,7 @@ MANAGER = "matriarch-dependants"
 INTERVAL = 30.0  # seconds
 
 _FAULTS = {"Database": protection_fault, "MaintenanceSchedule": maintenance_fault}
-_CONDITIONS = ("TablesProtected", "Maintained")
+_CONDITIONS = ("TablesProtected", "Maintained", holds.CONDITION)
 
 
 def notify(env: Env, dependant: Object, new_status: Object) -> None:
@@ -50,6 +52,7 @@ async def reconcile_dependants(key: Key, env: Env) -> float | None:
         with suppress(NotFound):  # the kind's CRD is not installed
             own = [each for each in await env.kube.list(kind, key.namespace) if each["spec"]["cluster"] == key.name]
             faults += merge_faults(filter(None, map(find_fault, own)))
+    faults += holds.cluster_condition(await list_imports(env, key.namespace), key.name)
     previous = _reported(cluster)
     desired = conditions(previous, faults, cluster["metadata"]["generation"], rfc3339(env.now()))
     if desired != previous:

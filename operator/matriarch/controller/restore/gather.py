@@ -12,6 +12,7 @@ from matriarch.controller.bootstrap.state import AWAITING_DATA, BOOTSTRAP_OF, aw
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.status import JobStatus
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.restore import in_place, physical, selection
 from matriarch.controller.restore import source as restore_source
 from matriarch.controller.restore.new_cluster import RESTORED_BY
@@ -70,6 +71,7 @@ async def facts(
     if checking:
         verdict = (
             run_once.detect_recreation(found)
+            or await _import_refusal(context, mode, env)
             or await selection.refusal(restore, context, source, env)
             or verdict
             or await restore_source.wait_for_retention(source, namespace, env)
@@ -132,6 +134,14 @@ async def facts(
 def _confirmed_cluster(restore: Restore) -> str | None:
     """The schema has checked the database that follows the cluster's name."""
     return restore.spec.in_place.confirm.partition("/")[0] if restore.spec.in_place else None
+
+
+async def _import_refusal(context: BackupContext, mode: Mode, env: Env) -> Verdict | None:
+    if not (mode.in_place or mode.is_live):
+        return None
+    held = await import_hold(env, context.namespace, context.name, only_if_closed=mode.is_live)
+    message = f"An Import uses {context.name}, and its two sides would diverge. Finish or delete the Import first."
+    return Verdict(Readiness.STALLED, held.reason, message) if held else None
 
 
 def _began(restore: Object, since: datetime | None) -> bool:

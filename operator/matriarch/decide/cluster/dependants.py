@@ -12,7 +12,14 @@ from matriarch.decide.conditions import Condition
 
 Object = Mapping[str, Any]
 
-_CLUSTER_IS_AWAITED = ("MissingCluster", "ClusterNotReady", "ClusterHibernated", "ClusterIsReplica", "ReplicaCluster")
+_CLUSTER_IS_AWAITED = (
+    "MissingCluster",
+    "ClusterNotReady",
+    "ClusterHibernated",
+    "ClusterIsReplica",
+    "ReplicaCluster",
+    "ImportInProgress",
+)
 
 
 def protection_fault(database: Object) -> Condition | None:
