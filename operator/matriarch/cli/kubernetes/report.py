@@ -163,6 +163,7 @@ async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> li
         ("roles", "DatabaseRole", None, if_own),
         ("maintenance", "MaintenanceSchedule", None, if_own),
         ("search-indexes", "SearchIndex", None, if_own),
+        ("imports", "Import", None, if_own),
         ("pods", "Pod", cluster_labels(name), None),
         ("jobs", "Job", cluster_labels(name), None),
         ("claims", "PersistentVolumeClaim", cluster_labels(name), None),

@@ -15,6 +15,7 @@ from matriarch.controller.database.pooler import awaited_poolers, record_row_sec
 from matriarch.controller.database.spec import desired_database, list_databases, managers
 from matriarch.controller.database.status import report
 from matriarch.controller.env import Env
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.database.desired import is_reserved_database, spec_problems
@@ -75,6 +76,8 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> tuple[Objec
         or await not_writable(cluster, env)
     ):
         return found, _blocked(obstacle)
+    if desired.is_application_database and (held := await import_hold(env, cluster.metadata.namespace, cluster.name)):
+        return found, _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         found = await _set_finalizer(env, found, present=True)
     uses, parameters = extension_uses(cluster, databases), cluster.spec.parameters or {}

@@ -13,6 +13,7 @@ from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext, is_finished
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import window_of
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.decide.maintenance.plan import ScheduleFacts
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS, REQUEST
 from matriarch.decide.maintenance.window import Window
@@ -84,6 +85,8 @@ async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, e
         return Verdict(Readiness.READY, "ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
     if restore := next((r for r in cluster.restores if not is_finished(r)), None):
         return _waiting(f"Restore {restore['metadata']['name']}")
+    if held := await import_hold(env, cluster.namespace, name, only_if_closed=True):
+        return Verdict(Readiness.READY, held.reason, held.message)
     for migration in await _of_cluster("Migration", cluster, env):
         if ((migration.get("status") or {}).get("run") or {}).get("step"):
             return _waiting(f"Migration {migration['metadata']['name']}")

@@ -17,6 +17,7 @@ from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.major_upgrade.children import child_name
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.decide.backup.outcome import BackupOutcome, backup_outcome
 from matriarch.decide.ha.lease import UPGRADE_PREFIX
 from matriarch.decide.major_upgrade.facts import (
@@ -56,7 +57,7 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
         upgrade=upgrade,
         new_id=UPGRADE_PREFIX + secrets.token_hex(3),
         retry=b.cluster.metadata.annotations.get(RETRY_ANNOTATION, "")[:256] or None,
-        refusal=_refusal(view, spec_version, env),
+        refusal=_refusal(view, spec_version, env) or await _awaited_import(view, spec_version, step, env),
         cluster=verdict,
         healthy=verdict.standing is Readiness.READY and cluster.serving and not cluster.desired.hibernate,
         held_epoch=hold.epoch if hold is not None and upgrade is not None and hold.restore == upgrade.id else None,
@@ -94,6 +95,15 @@ def _refusal(view: ClusterView, version: str, env: Env) -> str:
         return f"This operator has no image for PostgreSQL {version}: add one to postgres.images in its Helm values."
     invalid = findings(replace(b.defaults, version=version), own_image=skips_library_check(b.cluster))
     return " ".join(f"On PostgreSQL {version}, {finding.message.rstrip('.')}." for finding in invalid)
+
+
+async def _awaited_import(view: ClusterView, version: str, step: Step | None, env: Env) -> str:
+    """pg_upgrade would lose an Import's slot. An upgrade that has started goes first."""
+    b = view.blueprint
+    if step is not None or int(version) <= int(b.defaults.version):
+        return ""
+    held = await import_hold(env, b.namespace, b.name)
+    return held.message if held else ""
 
 
 async def _read_backup(env: Env, namespace: str, name: str) -> BackupOutcome:

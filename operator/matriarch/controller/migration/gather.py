@@ -17,6 +17,7 @@ from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
 from matriarch.controller.migration import topology
 from matriarch.controller.migration.extensions import awaited_extensions
 from matriarch.controller.migration.status import read_run
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase, Result
@@ -67,7 +68,8 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         own_tool=spec.tool == "command",
         selector=spec.application_selector.match_labels if spec.application_selector else None,
         resolve=resolve if resolve != migration.status.resolved else None,
-        obstacle=_obstacle(migration, cluster, config_map, restoring),
+        obstacle=_obstacle(migration, cluster, config_map, restoring)
+        or await import_hold(env, metadata.namespace, spec.cluster),
         awaited_extensions=await awaited_extensions(cluster, env),
         failed_migrations=tuple(history.failed or ()) if history is not None else (),
         cluster_exists=cluster.cluster is not None,

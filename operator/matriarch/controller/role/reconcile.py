@@ -15,6 +15,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller import sql
 from matriarch.controller.cluster.objects.desired import password_of
 from matriarch.controller.env import Env
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.protected_secrets import SecretGuard
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -70,7 +71,7 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
         return None
     now = env.now().replace(microsecond=0)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, key.name)
-    obstacle = cluster_obstacle(key.name, cluster)
+    obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name)
     views = _resolve_claims([RoleView(found, DatabaseRole.model_validate(found)) for found in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
     await _for_each(views, lambda view: _set_finalizer(env, view, wanted=_needs_finalizer(view, can_drop=can_drop)))

@@ -21,6 +21,7 @@ from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.controller.database.availability import is_replica
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.search import worker
@@ -92,6 +93,10 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
             await _remove(env, stored, source)
         message = f"{name} is a replica cluster. The table is copied when the cluster is promoted."
         raise Unavailable(message, reason="ClusterIsReplica")
+    if held := await import_hold(env, index.metadata.namespace, name, only_if_closed=True):
+        with suppress(Unavailable, asyncpg.ReadOnlySQLTransactionError):  # without a worker, the slot would retain WAL
+            await _remove(env, stored, source)
+        raise Unavailable(held.message, reason=held.reason)
     if index.spec.suspend:
         await worker.stop(env, index)
         await _remove(env, stored, source)

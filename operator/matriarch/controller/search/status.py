@@ -17,7 +17,8 @@ from matriarch.search.config import STREAMING, Report
 from matriarch.search.publication import Slot
 
 MIB = 1 << 20
-_INTENDED_STOPS = ("Suspended", "ClusterHibernated", "ClusterIsReplica")  # these export no lag, and so raise no alert
+# These export no lag, and so raise no alert.
+_INTENDED_STOPS = ("Suspended", "ClusterHibernated", "ClusterIsReplica", "ImportInProgress")
 
 
 @dataclass(slots=True)
