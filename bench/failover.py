@@ -57,7 +57,7 @@ def parser() -> argparse.ArgumentParser:
         prog="bench/failover.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="faults:\n" + "\n".join(f"  {f.name:<17} {f.about}" for f in FAULTS.values()),
+        epilog="faults:\n" + "\n".join(f"  {f.name:<18} {f.about}" for f in FAULTS.values()),
     )
     made.add_argument("--fault", action="append", choices=[*FAULTS, "all"], help="may be given several times")
     made.add_argument("--runs", type=positive, default=10, help="of each fault, on each place (default: 10)")
@@ -235,6 +235,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if args.peer_clusters > 1 and (args.each_node or args.operator != "any"):
         print("--each-node and --operator place one cluster: leave --peer-clusters out", file=sys.stderr)
         return 2
+    if any(FAULTS[name].needs_pooler for name in faults(args.fault)):
+        if args.peer or args.each_node or args.operator != "any":
+            print("a pooler's fault chooses its own node, and the peer has no pooler", file=sys.stderr)
+            return 2
+        args.pooler = True
     if args.table:
         return table(args.records)
     own: list[Record] = []

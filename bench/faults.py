@@ -15,12 +15,15 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from bench import processes as pods
 from bench.fulldisk import FullDisk
+from bench.places import holds_ready, place_primary
 from dev.host import DevError
+from dev.kubectl import wait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
     from bench.contender import Contender
+    from dev.product import Database
 
 Direction = Literal["both", "in", "out"]
 
@@ -52,6 +55,7 @@ class Victim:
     cluster: Contender
     instance: str
     nodes: Nodes | None
+    through: Callable[[], Database] | None = None  # how the clients connect, if not directly
 
     @property
     def node(self) -> str:
@@ -95,6 +99,10 @@ class Fault:
     @property
     def at_node(self) -> bool:
         return self.name.startswith("node-")
+
+    @property
+    def needs_pooler(self) -> bool:
+        return self.name.startswith("pooler-")
 
     @property
     def strikes_all(self) -> bool:
@@ -153,6 +161,33 @@ def _cut(direction: Direction) -> Callable[[Victim], Blow]:
     def prepare(victim: Victim) -> Blow:
         nodes, node = victim.local(), victim.node
         return Blow(lambda: nodes.cut(node, direction), lambda: nodes.heal(node))
+
+    return prepare
+
+
+def pooler_node(cluster: Contender, pooled: Database) -> str:
+    """Wait until all write poolers are ready, and return the node of the one that this machine's clients stick to."""
+
+    def node() -> str | None:
+        poolers = cluster.kubectl.list("pod", cluster.namespace, "matriarch.dev/pooler=rw")
+        if not all(map(holds_ready, poolers)):
+            return None
+        time.sleep(2.0)  # kube-proxy adds a Pod that has just become ready
+        address = pooled.value("SELECT host(inet_client_addr())")
+        return next((p["spec"]["nodeName"] for p in poolers if p["status"]["podIP"] == address), None)
+
+    return wait("the clients' pooler Pod", node, timeout=120)
+
+
+def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
+    def prepare(victim: Victim) -> Blow:
+        if victim.through is None:
+            raise DevError("this fault needs clients that connect through a pooler")
+        cluster, nodes = victim.cluster, victim.local()
+        node = pooler_node(cluster, victim.through())
+        candidates = (victim.node, *map(cluster.node_of, cluster.instances()))
+        place_primary(cluster, node if with_primary else next(n for n in candidates if n != node))
+        return Blow(lambda: nodes.cut(node), lambda: nodes.heal(node))
 
     return prepare
 
@@ -222,10 +257,16 @@ FAULTS: Mapping[str, Fault] = {
         ),
         Fault("disk-full", "the primary's volume is filled while WAL goes on being written", _disk_full, CUT, RESTED),
         Fault("switchover", "another instance is asked for as primary", _switchover),
+        Fault("pooler-node-cut", "the node of the clients' pooler is cut off", _cut_pooler(with_primary=False)),
+        Fault("pooler-primary-cut", "the same, with the primary on that node", _cut_pooler(with_primary=True)),
     )
 }
 
-REQUIRED = tuple(name for name in FAULTS if name not in {"node-cut-in", "node-kill", "api-down-crash"})
+REQUIRED = tuple(
+    name
+    for name, fault in FAULTS.items()
+    if not fault.needs_pooler and name not in {"node-cut-in", "node-kill", "api-down-crash"}
+)
 """The faults of `--fault all`; the others can be asked for by name."""
 
 

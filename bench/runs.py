@@ -55,8 +55,8 @@ class Bench:
         """
         self.prepare(place)
         primary = self.cluster.primary
-        victim = Victim(self.cluster, primary, self.nodes)
-        where = victim.node
+        victim = Victim(self.cluster, primary, self.nodes, self.through)
+        where = "the clients' pooler" if fault.needs_pooler else f"{primary} on {victim.node}"
         log = self.logs / f"{fault.name}-{len(self.results.get(fault.name, []))}.log"
         with Load((self.through or self.cluster.database)(), log, interval=INTERVAL * self.slower) as load:
             load.flowing(more=400 // self.slower)
@@ -72,7 +72,7 @@ class Bench:
             load.stop()
             seen = self._seen(load, blow)
         self.results.setdefault(fault.name, []).append(seen)
-        self.say(f"{fault.name} at {primary} on {where}: {_sentence(seen)}")
+        self.say(f"{fault.name} at {where}: {_sentence(seen)}")
         return seen
 
     def prepare(self, place: str | None) -> None:

@@ -42,7 +42,7 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("there", [True, False], ids=["with-operator", "without-operator"])
 @pytest.mark.parametrize("number", [0, 1, 2], ids=["first-node", "second-node", "third-node"])
-@pytest.mark.parametrize("fault", list(FAULTS))
+@pytest.mark.parametrize("fault", [name for name, fault in FAULTS.items() if not fault.needs_pooler])
 def test_nothing_is_lost(bench: Bench, orders: Cluster, fault: str, number: int, there: bool) -> None:
     orders.wait_ready(timeout=300)
     places = sorted({orders.node_of(s["name"]) for s in orders.status()["instanceStatuses"]})

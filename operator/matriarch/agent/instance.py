@@ -45,6 +45,7 @@ from matriarch.decide.ha.guard import guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.frozen import BELIEVED_FOR
+from matriarch.decide.instance.lost_poolers import PoolerEndpoint
 from matriarch.kube.client import Kube
 from matriarch.postgres.timeline import WalPosition
 
@@ -68,7 +69,7 @@ class Instance:
     peers: Peers
     config: ClusterConfig | None = None
     addresses: dict[str, str] = field(default_factory=dict)
-    poolers: dict[str, tuple[str, ...]] = field(default_factory=dict)  # write pooler's EndpointSlice → Pod addresses
+    poolers: dict[str, tuple[PoolerEndpoint, ...]] = field(default_factory=dict)  # by the name of their EndpointSlice
     me: Member | None = None
     server_role: ServerRole = "stopped"  # the role last started or observed
     busy: str = ""

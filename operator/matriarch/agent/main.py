@@ -34,6 +34,7 @@ from matriarch.agent.postgres.facts import Identity, Paths
 from matriarch.agent.postgres.server import Server
 from matriarch.agent.primary import demotion, shutdown
 from matriarch.agent.primary.canary import Canary
+from matriarch.agent.primary.lost_poolers import watch_poolers
 from matriarch.agent.primary.routing import Routing
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.supervisor.client import ProcessExit, SupervisorClient, TerminationRequested
@@ -106,6 +107,7 @@ class Agent:
             "Lease watch": lambda: watch_lease(instance),
             "configuration watch": lambda: watch_config(instance),
             "EndpointSlice watch": lambda: watch_slices(instance),
+            "pooler probes": lambda: watch_poolers(instance),
             "Lease polling": lambda: poll_lease(instance),
             "renewals": lambda: keep_renewing(instance),
             "clock": lambda: watch_clock(instance),

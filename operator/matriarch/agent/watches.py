@@ -13,6 +13,8 @@ from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
 from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
+from matriarch.decide.instance.lost_poolers import PoolerEndpoint
+from matriarch.kube.client import Object
 
 log = logging.getLogger(__name__)
 
@@ -62,8 +64,7 @@ async def watch_slices(instance: Instance) -> None:
             continue
         labels = obj["metadata"].get("labels") or {}
         if "matriarch.dev/pooler" in labels:
-            if labels["matriarch.dev/pooler"] == "rw":
-                instance.poolers[name] = tuple(a for e in obj.get("endpoints") or [] for a in e.get("addresses") or [])
+            instance.poolers[name] = _pooler_endpoints(labels["matriarch.dev/pooler"], obj)
             continue
         instance.routing.observe(obj)
         member = labels.get("matriarch.dev/instance")
@@ -74,6 +75,20 @@ async def watch_slices(instance: Instance) -> None:
             instance.addresses[member] = addresses[0]
             await instance.sync_heartbeat()
             instance.wake_loop()
+
+
+def _pooler_endpoints(service: str, endpoint_slice: Object) -> tuple[PoolerEndpoint, ...]:
+    return tuple(
+        PoolerEndpoint(
+            service=service,
+            pod=(endpoint.get("targetRef") or {}).get("name", ""),
+            address=address,
+            node=endpoint.get("nodeName", ""),
+            ready=bool((endpoint.get("conditions") or {}).get("ready")),
+        )
+        for endpoint in endpoint_slice.get("endpoints") or ()
+        for address in endpoint.get("addresses") or ()
+    )
 
 
 async def poll_lease(instance: Instance, *, every: float = 5.0, retry_after: float = 1.0) -> None:

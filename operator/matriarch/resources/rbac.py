@@ -21,6 +21,17 @@ def job_access(b: Blueprint) -> list[Object]:
     return _granted(b, names.backup_account(b.name), _JOB_RULES)
 
 
+def pooler_readiness_access(b: Blueprint, pods: tuple[str, ...]) -> list[Object]:
+    """Build the Role and RoleBinding with which the agents mark these pooler Pods as not ready."""
+    if not pods:
+        return []  # a rule without names would cover every Pod
+    rules = [_rule("", "pods", ["get"], list(pods)), _rule("", "pods/status", ["patch"], list(pods))]
+    made = _bound_role(b, f"{names.pooler(b.name)}.readiness", b.name, rules)  # no cluster's name has a dot
+    for obj in made:
+        obj["metadata"]["labels"] |= {"app.kubernetes.io/component": "pooler"}
+    return made
+
+
 def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
     slices = [*(f"{b.name}-{suffix}" for suffix in SERVICE_SUFFIXES), *instances]
     return [
@@ -50,17 +61,21 @@ def _rule(group: str, resource: str, verbs: list[str], only: list[str] | None = 
 
 
 def _granted(b: Blueprint, name: str, rules: list[Object]) -> list[Object]:
-    rbac, account = "rbac.authorization.k8s.io", b.metadata(name)
+    account = b.metadata(name)
     if given := b.cluster.spec.service_account_annotations:
         account["annotations"] = {**given, names.GIVEN: " ".join(sorted(given))}
+    return [{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account}, *_bound_role(b, name, name, rules)]
+
+
+def _bound_role(b: Blueprint, name: str, account: str, rules: list[Object]) -> list[Object]:
+    rbac = "rbac.authorization.k8s.io"
     return [
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account},
         {"apiVersion": f"{rbac}/v1", "kind": "Role", "metadata": b.metadata(name), "rules": rules},
         {
             "apiVersion": f"{rbac}/v1",
             "kind": "RoleBinding",
             "metadata": b.metadata(name),
             "roleRef": {"apiGroup": rbac, "kind": "Role", "name": name},
-            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": b.namespace}],
+            "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": b.namespace}],
         },
     ]

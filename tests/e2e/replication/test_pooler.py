@@ -15,8 +15,9 @@ from typing import Any
 import asyncpg
 import pytest
 
-from bench.faults import FAULTS, Nodes, Victim
+from bench.faults import FAULTS, Nodes, Victim, pooler_node
 from bench.load import Load
+from bench.places import place_operator, place_primary
 from bench.processes import pod_processes
 from dev.kubectl import Object, condition, holds, wait
 from dev.product import Cluster, Database
@@ -169,3 +170,39 @@ def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, 
         lambda: replica.value(f"SELECT count(*) FROM cancelled WHERE door = '{door}'") == 1 or None,
         timeout=30,
     )
+
+
+def _ready_endpoints(cluster: Cluster) -> set[tuple[str, str]]:
+    """Return the name and node of each Pod to which the two pooler Services route."""
+    slices = cluster.kubectl.list("endpointslice", cluster.namespace, "matriarch.dev/pooler")
+    endpoints = [e for found in slices for e in found["endpoints"] or ()]
+    return {(e["targetRef"]["name"], e["nodeName"]) for e in endpoints if e["conditions"]["ready"]}
+
+
+def test_clients_leave_a_lost_node_that_also_held_the_primary_and_the_operator(
+    pooled: Cluster, nodes: Nodes, artifacts: Path
+) -> None:
+    pooled.wait_ready(timeout=240)
+    node = pooler_node(pooled, database(pooled))
+    place_primary(pooled, node)
+    place_operator(pooled.kubectl, node, there=True)
+    before = wait("four poolers", lambda: found if len(found := _ready_endpoints(pooled)) == 4 else None, timeout=60)
+    others = {(pod, place) for pod, place in before if place != node}
+    with Load(database(pooled), artifacts / "load" / "pooler-node.log") as load:
+        load.flowing()
+        cut_at = time.monotonic_ns()
+        nodes.cut(node)
+        try:
+            load.flowing(timeout=30)
+            wait("only the other nodes' poolers", lambda: _ready_endpoints(pooled) == others or None, timeout=10)
+        finally:
+            nodes.heal(node)
+        wait("the same poolers are back", lambda: _ready_endpoints(pooled) == before or None, timeout=90)
+        load.stop()
+        seen = load.figures(cut_at)
+    print(f"a pooler's lost node: {seen}")
+    assert seen.lost == ()
+    assert seen.slowest_client < 15  # on a busy machine; Kubernetes alone needs 40 s
+    pooled.wait_ready(timeout=240)
+    events = [e for e in pooled.kubectl.list("event", pooled.namespace) if e["reason"] == "PoolerUnreachable"]
+    assert {pod for pod in before if any(pod[0] in e["message"] for e in events)} == before - others

@@ -16,6 +16,7 @@ from dev.rootfs import Rootfs
 from matriarch.agent.primary import poolers
 from matriarch.agent.tls import Tls
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.instance.lost_poolers import PoolerEndpoint
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgpooler import Pooler, Service, pair, pooler, service
@@ -335,7 +336,8 @@ async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
     assert await client.fetchval("SELECT current_setting('cluster_name')") == "orders-1"
     agent = FakeInstance(
         config=SimpleNamespace(pooler_pause=2.0),
-        poolers={"orders-pooler-rw-x": ("127.0.0.1", "192.0.2.1")},  # the second one never answers
+        # The second one never answers.
+        poolers={"slice": [PoolerEndpoint("rw", a, a, "", ready=True) for a in ("127.0.0.1", "192.0.2.1")]},
         peers=SimpleNamespace(tls=Tls(one.paths.secret)),
         env=SimpleNamespace(cluster="orders", namespace="test"),
     )

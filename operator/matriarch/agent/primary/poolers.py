@@ -36,7 +36,7 @@ async def resume(instance: Instance) -> None:
 
 
 async def _notify_poolers(instance: Instance, what: str, body: dict[str, Any], timeout: float) -> None:
-    addresses = sorted({a for found in instance.poolers.values() for a in found})
+    addresses = sorted({e.address for found in instance.poolers.values() for e in found if e.service == "rw"})
     if not addresses:
         return
     connector = aiohttp.TCPConnector(ssl=instance.peers.tls.client)

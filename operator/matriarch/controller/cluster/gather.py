@@ -170,7 +170,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         instances=(),
         memory=cluster_facts.parse_saved_state(resource.get("status") or {}),
     )
-    view = ClusterView(resource, now, blueprint, facts, {}, existing)
+    view = ClusterView(resource, now, blueprint, facts, {}, existing, pooler_pods=await _pooler_pods(blueprint, env))
     problem = _store_lease(lease, view)
     taken = await ownership.find_name_conflicts(view, env)
     restore_problem = await check_restore_hold(view, env)
@@ -231,6 +231,17 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         passwords_changed=bool(passwords.pending_changes(view, taken)),
     )
     return view
+
+
+async def _pooler_pods(b: Blueprint, env: Env) -> tuple[str, ...]:
+    """Return the pooler Pods that the agents may mark as not ready. A new Pod raises an event on its Deployment.
+
+    The EndpointSlices also name them, but agents can write slices, and must not choose their own permissions.
+    """
+    if b.defaults.pooler is None or b.defaults.pooler.instances < 2:
+        return ()
+    pods = await env.kube.list("Pod", b.namespace, names.pooler_selector(b.name, ""))  # of both Services
+    return tuple(sorted(pod["metadata"]["name"] for pod in pods))
 
 
 def _notes(lease: Object | None) -> Mapping[str, str]:

@@ -40,6 +40,7 @@ class ClusterView:
     closed_by: str = ""  # uid of the Restore that blocks client connections
     sync: Object | None = None  # the new `status.sync`
     architectures: dict[str, str] = field(default_factory=dict)  # of each instance's data, where known
+    pooler_pods: tuple[str, ...] = ()  # their names, if a Service has more than one
 
     @property
     def hibernates(self) -> bool:

@@ -25,7 +25,7 @@ from matriarch.resources.claim import claim_notes, disruption_budget
 from matriarch.resources.config import KEY, config
 from matriarch.resources.metadata import with_metadata, with_recorded_metadata
 from matriarch.resources.pooler import pooler
-from matriarch.resources.rbac import access
+from matriarch.resources.rbac import access, pooler_readiness_access
 from matriarch.resources.services import services, slices
 
 SAVED_USERNAME = "app.username"
@@ -55,6 +55,7 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
     if (budget := disruption_budget(b, there)) is not None:
         objects.append(budget)
     objects += [_pooler_deployment(view, o) if o["kind"] == "Deployment" else o for o in pooler(b)]
+    objects += pooler_readiness_access(b, view.pooler_pods)
     passwords = {s: password_of(view.existing.get(Ref("Secret", s))) for s in credential_secrets(b)}
     objects += [credentials(view, secret, password) for secret, password in passwords.items() if password]
     objects.append(_insights_secret(view))

@@ -18,7 +18,7 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.claim import disruption_budget
 from matriarch.resources.pooler import pooler
-from matriarch.resources.rbac import access
+from matriarch.resources.rbac import access, pooler_readiness_access
 from matriarch.resources.services import services, slices
 
 _WITHOUT_OWNER = frozenset({"Pod", "PersistentVolumeClaim", "Secret"})
@@ -45,6 +45,7 @@ def names_of(view: ClusterView) -> list[Ref]:
     b = view.blueprint
     instances = tuple(sorted({*b.instances, *view.there}))
     drawn = [*access(b, ()), *services(b), *slices(b, instances), *pooler(b)]
+    drawn += pooler_readiness_access(b, view.pooler_pods)
     if (budget := disruption_budget(b)) is not None:
         drawn.append(budget)
     return [
