@@ -6,7 +6,8 @@ The controller and the API server are real. Pods and agents are simulated (`scal
 cluster and ten clusters in a namespace. The controller creates the first namespace, and the others are copies
 (`scale_copies.py`). Each measurement starts a new controller, as after a change of leader, so the peak memory includes
 the start. The reaction time runs from the request that changes a PostgreSQL parameter until a watch shows the new
-`status.observedGeneration`, by which time the ConfigMap has been written.
+`status.observedGeneration`, by which time the ConfigMap has been written. Leases are renewed only once the new
+controller has worked off its start, which on two CPUs would otherwise be most of the run.
 
 Progress goes to stderr. Each result is one line of JSON on stdout, and is appended to `bench/results/scale.jsonl`.
 """
@@ -24,6 +25,7 @@ if not __package__:  # run as a file, possibly by a Python without the dependenc
 
 import argparse
 import asyncio
+import gc
 import itertools
 import json
 import os
@@ -40,11 +42,13 @@ from typing import Any
 
 from bench.commandline import Ended, place, positive
 from bench.records import percentile
-from bench.scale_controller import Controller, running_controller
+from bench.scale_controller import Controller, cpu_seconds, running_controller
 from bench.scale_copies import copy_objects, read_namespace, store_objects
 from bench.scale_fleet import Fleet, place_of
 from dev import apiserver
 from dev.host import PROJECT, DevError, say
+from dev.kubebox.controlplane import API_SERVER, ETCD
+from dev.kubebox.processes import Processes
 from dev.kubectl import Kubectl
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection
@@ -68,6 +72,7 @@ class Bench:
     seconds: int
     changes: int
     etcd_url: str
+    harness: dict[str, int]  # the IDs of the processes that share the machine with the controller
     templates: dict[str, list[Object]] = field(default_factory=dict)  # the first namespace's objects, by its prefix
 
 
@@ -81,7 +86,9 @@ async def _bench(args: argparse.Namespace) -> AsyncIterator[Bench]:
         try:
             async with Fleet(kube) as fleet:
                 controller = partial(running_controller, args.operator, server.kubeconfig, log)
-                yield Bench(fleet, controller, args.seconds, args.changes, server.etcd_url)
+                harness = {part: pid for part in (API_SERVER, ETCD) if (pid := Processes(server.folder).pid(part))}
+                harness["agents"] = os.getpid()
+                yield Bench(fleet, controller, args.seconds, args.changes, server.etcd_url, harness)
         finally:
             await kube.close()
 
@@ -103,6 +110,7 @@ async def _grow(bench: Bench, prefix: str, count: int) -> None:
                 await fleet.run_agents(await read_namespace(fleet.kube, first[0][0]))
                 await _until_ready(fleet)
         bench.templates[prefix] = await read_namespace(fleet.kube, first[0][0])
+    fleet.is_paused = True
     for number, (namespace, _) in enumerate(places[::PER_NAMESPACE], 1):
         if await fleet.kube.get("Namespace", None, namespace) is None:
             await fleet.kube.create({"kind": "Namespace", "metadata": {"name": namespace}})
@@ -152,16 +160,20 @@ async def _until_started(bench: Bench, controller: Controller) -> float:
     while time.monotonic() < deadline and (backlog := (await controller.metrics())["queue_length"]) > 10:
         say(f"{backlog:.0f} keys are still queued; the controller has {controller.memory_mib('VmRSS')} MiB")
         await asyncio.sleep(10)
-    await asyncio.sleep(min(10, bench.seconds))
+    bench.fleet.is_paused = False
+    await asyncio.sleep(min(15, bench.seconds))
     return round(seconds, 1)
 
 
 async def _steady_state(bench: Bench, controller: Controller) -> Figures:
     say(f"measuring the steady state for {bench.seconds} s")
     fleet, before = bench.fleet, await controller.metrics()
-    began, cpu, renewals = time.monotonic(), controller.cpu_seconds(), fleet.renewals
+    pids = {"controller": controller.pid, **bench.harness}
+    began, renewals = time.monotonic(), fleet.renewals
+    used = {name: cpu_seconds(pid) for name, pid in pids.items()}
     await asyncio.sleep(bench.seconds)
-    ended, cpu, renewals = time.monotonic(), controller.cpu_seconds() - cpu, fleet.renewals - renewals
+    ended, renewals = time.monotonic(), fleet.renewals - renewals
+    cores = {name: round((cpu_seconds(pid) - used[name]) / (ended - began), 3) for name, pid in pids.items()}
     seconds, after = ended - began, await controller.metrics()
     if before.get(_ACTIVE_SINCE) != after.get(_ACTIVE_SINCE):
         raise DevError("The controller lost its Lease and restarted. Repeat the run on a machine with less load.")
@@ -170,9 +182,10 @@ async def _steady_state(bench: Bench, controller: Controller) -> Figures:
         b - a for c in fleet.clusters.values() for a, b in itertools.pairwise([*c.polls, ended]) if began < b <= ended
     ]
     rates = {name: (count - before.get(name, 0)) / seconds for name, count in after.items() if "_total" in name}
-    say(f"the controller uses {cpu / seconds:.2f} cores and {controller.memory_mib('VmRSS')} MiB")
+    say(f"the controller uses {cores['controller']} cores and {controller.memory_mib('VmRSS')} MiB")
     return {
-        "cpu_cores": round(cpu / seconds, 3),
+        "cpu_cores": cores.pop("controller"),
+        "harness_cpu_cores": cores,
         "rss_mib": controller.memory_mib("VmRSS"),
         "health_check_gap_p99_s": round(percentile(gaps, 0.99), 2),
         "lease_renewals_per_s": round(renewals / seconds, 1),
@@ -276,6 +289,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         parser.error(f"fewer than {PER_NAMESPACE} clusters need a run of their own")
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # every agent has its own sockets
+    gc.set_threshold(100_000)  # a collection in this process would delay the agents, and count as reaction time
     with Ended("scale") as ended:
         asyncio.run(_measure(args))
     return ended.code

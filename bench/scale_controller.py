@@ -23,14 +23,15 @@ NAMESPACE = "default"
 IMAGE = "localhost/matriarch/postgres:benchmark"
 
 
+def cpu_seconds(pid: int) -> float:
+    """Return the user and system time of all threads of a process."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
 @dataclass(frozen=True, slots=True)
 class Controller:
     pid: int
-
-    def cpu_seconds(self) -> float:
-        """Return the user and system time of all threads."""
-        fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def memory_mib(self, field: str) -> int:
         """Return `VmRSS` or its peak, `VmHWM`."""

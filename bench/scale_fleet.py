@@ -14,7 +14,7 @@ import ssl
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Address
 from typing import Any
@@ -29,6 +29,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict
 from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.timeline import WalPosition
 from matriarch.resources import names
 from matriarch.resources.config import generation_of
 from matriarch.resources.pod import CONTAINER
@@ -53,10 +54,14 @@ class SimulatedCluster:
 
     def __post_init__(self) -> None:
         self.members = [Member(name, f"{names.ordinal(name):08x}") for name in names.instances(self.name, 3)]
+        self.record_positions()
+
+    def record_positions(self) -> None:
+        """Put the current WAL positions into the Lease's state, as each renewal does."""
         primary, *voters = self.members
-        self.lease = encode(
-            LeaseState(1, primary, primary.instance, "quorum", tuple(voters), 1, "0" * 16, "7" * 19, opened=True)
-        )
+        wal = WalPosition(1, int(time.monotonic() * WAL_RATE))
+        state = LeaseState(1, primary, primary.instance, "quorum", tuple(voters), 1, "0" * 16, "7" * 19, opened=True)
+        self.lease = encode(replace(state, wal=wal, voter_wal=tuple((voter, wal) for voter in voters)))
 
     def status(self, member: Member) -> Object:
         """Return the agent's response to `GET /v1/status`, with the fields of `agent/status.py`."""
@@ -152,6 +157,7 @@ class Fleet:
         self.kube = kube
         self.clusters: dict[tuple[str, str], SimulatedCluster] = {}
         self.renewals = 0
+        self.is_paused = False  # no Lease is renewed, which speeds up the set-up
         self.connections: set[asyncio.Transport] = set()
         self.addresses = _loopback_addresses()
         self._servers: list[asyncio.Server] = []
@@ -194,7 +200,7 @@ class Fleet:
             for member in cluster.members:
                 secret, pod = by_name["Secret", names.instance_tls(member.instance)], by_name["Pod", member.instance]
                 await self._listen(cluster, member, secret, pod["status"]["podIP"])
-            self._tasks.append(asyncio.create_task(self._renew(namespace, name)))
+            self._tasks.append(asyncio.create_task(self._renew(cluster)))
 
     async def _wait_for(self, kind: str, namespace: str, name: str) -> Object:
         async with asyncio.timeout(CREATION_TIMEOUT):
@@ -228,14 +234,22 @@ class Fleet:
         }
         await self.kube.patch("Pod", namespace, name, {"status": running}, subresource="status")
 
-    async def _renew(self, namespace: str, name: str) -> None:
+    async def _renew(self, cluster: SimulatedCluster) -> None:
+        """Renew the Lease with a compare-and-swap, as a primary does."""
+        lease: Object | None = None
         due = time.monotonic() + random.uniform(0, RENEWAL_INTERVAL)
         while True:
             await asyncio.sleep(due - time.monotonic())
             due = max(due, time.monotonic() - RENEWAL_INTERVAL) + RENEWAL_INTERVAL
-            renewal = {"spec": {"renewTime": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"}}
+            if self.is_paused:
+                continue
+            cluster.record_positions()
             with suppress(ApiError, Unavailable):  # the result shows the rate that was reached
-                await self.kube.patch("Lease", namespace, name, renewal)
+                known, lease = lease or await self._wait_for("Lease", cluster.namespace, cluster.name), None
+                known["metadata"].pop("managedFields", None)
+                known["metadata"]["annotations"][ANNOTATION] = cluster.lease
+                known["spec"]["renewTime"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
+                lease = await self.kube.replace(known)
                 self.renewals += 1
 
     async def _follow_configs(self) -> None:

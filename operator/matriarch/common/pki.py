@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import lru_cache
 from ipaddress import IPv4Address
 
 from cryptography import x509
@@ -95,6 +96,7 @@ def new_password() -> str:
     return "".join(secrets.choice(alphabet) for _ in range(32))
 
 
+@lru_cache(maxsize=64)  # a reconcile describes each certificate several times
 def describe(pem: str) -> Certificate | None:
     """Describe the first certificate in `pem`, or return None if it cannot be parsed."""
     try:

@@ -33,6 +33,7 @@ _LIFE = timedelta(hours=24)
 _CLUSTERS = 2000  # maximum number of cached TLS contexts
 _MOST = 1 << 20  # maximum size of a response, in bytes
 _IDLE = 60.0  # seconds after which an unused connection of `poll` is closed
+_USUAL_POLL = 0.1  # seconds within which most agents answer
 
 
 class AgentTimeout(Unavailable):
@@ -65,6 +66,7 @@ class AgentClient:
     _contexts: dict[tuple[str, str], tuple[str, float, ssl.SSLContext]] = field(default_factory=dict)
     _session: aiohttp.ClientSession | None = None
     _kept: OrderedDict[str, AgentConnection] = field(default_factory=OrderedDict)  # by host, least recently used first
+    _max_kept: int = field(default_factory=lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)
 
     async def status(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         """Return the agent's status. Raises Unavailable if the agent does not respond within `limit` seconds."""
@@ -72,31 +74,79 @@ class AgentClient:
 
     async def poll(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         """Like `status`, but keep the connection for the next poll. A handshake costs the CPU of dozens of polls."""
+        return await self._finish_poll(credentials, instance, ip, self._request(credentials, instance, ip), limit)
+
+    async def poll_all(
+        self, credentials: AgentCredentials, addresses: Mapping[str, str], *, limit: float
+    ) -> dict[str, Mapping[str, Any]]:
+        """Poll several agents, and return the answers of those that respond, by instance.
+
+        One pause for all takes much less CPU than a task, a timeout and a wake-up for each. Only late agents get those.
+        """
+        waiting = {instance: self._request(credentials, instance, ip) for instance, ip in addresses.items()}
+        answers: dict[str, Mapping[str, Any]] = {}
+        pause = min(_USUAL_POLL, limit / 2)
+
+        async def finish(instance: str) -> None:
+            ip, requested = addresses[instance], waiting.pop(instance)
+            with suppress(Unavailable):
+                answers[instance] = await self._finish_poll(credentials, instance, ip, requested, limit - pause)
+
+        try:
+            await asyncio.sleep(pause)
+            for instance, connection in list(waiting.items()):
+                if connection is not None:
+                    with suppress(OSError, ValueError):
+                        body = connection.response_nowait(_MOST)
+                        answers[instance] = self._keep(credentials.host(instance), connection, body)
+                        del waiting[instance]
+            if waiting:
+                await asyncio.gather(*map(finish, waiting))
+        finally:
+            for connection in filter(None, waiting.values()):
+                connection.close()
+        return answers
+
+    def _request(self, credentials: AgentCredentials, instance: str, ip: str) -> AgentConnection | None:
+        """Request the status on the kept connection, which the caller then owns. Return None if none is usable."""
+        if (kept := self._kept.pop(credentials.host(instance), None)) is None:
+            return None
+        if kept.address == (ip, PORT) and kept.context is self._cached_context(credentials):
+            with suppress(OSError):
+                kept.request_status()
+                return kept
+        kept.close()
+        return None
+
+    async def _finish_poll(
+        self, credentials: AgentCredentials, instance: str, ip: str, connection: AgentConnection | None, limit: float
+    ) -> dict[str, Any]:
+        """Wait for the response on `connection`, or else ask on a new one."""
         host = credentials.host(instance)
         try:
             async with asyncio.timeout(limit):
-                context = await self._context(credentials)
-                if (kept := self._kept.pop(host, None)) is not None:
-                    if kept.address == (ip, PORT) and kept.context is context:
-                        with suppress(OSError):  # the agent may have restarted
-                            return await self._poll(host, kept, connect=False)
-                    kept.close()
-                return await self._poll(host, AgentConnection((ip, PORT), host, context), connect=True)
+                if connection is not None:
+                    with suppress(OSError):  # the agent may have restarted
+                        return self._keep(host, connection, await connection.response(_MOST))
+                    connection.close()
+                connection = AgentConnection((ip, PORT), host, await self._context(credentials))
+                await connection.connect()
+                connection.request_status()
+                return self._keep(host, connection, await connection.response(_MOST))
         except (OSError, ValueError) as e:
             raise Unavailable(f"{instance}: /v1/status: {type(e).__name__} {e}".strip()) from e
+        finally:
+            if connection is not None and self._kept.get(host) is not connection:
+                connection.close()
 
-    async def _poll(self, host: str, connection: AgentConnection, *, connect: bool) -> dict[str, Any]:
-        try:
-            if connect:
-                await connection.connect()
-            parsed = json.loads(await connection.read_status(_MOST))
-        except BaseException:
-            connection.close()
-            raise
+    def _keep(self, host: str, connection: AgentConnection, body: bytes) -> dict[str, Any]:
+        """Parse a response, and keep its connection for the next poll."""
+        parsed = json.loads(body.decode())
+        if (concurrent := self._kept.pop(host, None)) is not None:
+            concurrent.close()
         self._kept[host] = connection
-        most = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
         idle_since = time.monotonic() - _IDLE
-        while self._kept and (len(self._kept) > most or next(iter(self._kept.values())).used_at < idle_since):
+        while self._kept and (len(self._kept) > self._max_kept or next(iter(self._kept.values())).used_at < idle_since):
             self._kept.popitem(last=False)[1].close()
         return parsed if isinstance(parsed, dict) else {}
 
@@ -188,17 +238,25 @@ class AgentClient:
         except (aiohttp.ClientError, OSError, ValueError) as e:
             raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}".strip()) from e
 
-    async def _context(self, credentials: AgentCredentials) -> ssl.SSLContext:
-        key = (credentials.namespace, credentials.cluster)
-        material = (credentials.borrowed or credentials.authority).certificate + credentials.bundle
-        known = self._contexts.get(key)
-        if known is not None and known[0] == material and time.monotonic() < known[1]:
+    def _cached_context(self, credentials: AgentCredentials) -> ssl.SSLContext | None:
+        known = self._contexts.get((credentials.namespace, credentials.cluster))
+        if known is not None and known[0] == _material(credentials) and time.monotonic() < known[1]:
             return known[2]
+        return None
+
+    async def _context(self, credentials: AgentCredentials) -> ssl.SSLContext:
+        if (known := self._cached_context(credentials)) is not None:
+            return known
+        key, material = (credentials.namespace, credentials.cluster), _material(credentials)
         made = await asyncio.to_thread(_make_context, credentials)  # key generation would block the event loop
         while len(self._contexts) >= _CLUSTERS:
             self._contexts.pop(next(iter(self._contexts)))
         self._contexts[key] = (material, time.monotonic() + _LIFE.total_seconds() / 2, made)
         return made
+
+
+def _material(credentials: AgentCredentials) -> str:
+    return (credentials.borrowed or credentials.authority).certificate + credentials.bundle
 
 
 def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:

@@ -26,7 +26,7 @@ class AgentConnection:
 
     def __init__(self, address: tuple[str, int], host: str, context: ssl.SSLContext) -> None:
         self.address, self.context, self.used_at = address, context, time.monotonic()
-        self._host = host
+        self._host, self._received = host, bytearray()
         self._socket = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
 
     async def connect(self) -> None:
@@ -37,27 +37,35 @@ class AgentConnection:
         self._socket = self.context.wrap_socket(self._socket, server_hostname=self._host, do_handshake_on_connect=False)
         await self._when_ready(self._socket.do_handshake)
 
-    async def read_status(self, max_bytes: int) -> bytes:
-        """Return the body of a successful response. Raises OSError, or ValueError for any other response."""
+    def request_status(self) -> None:
+        """Send the request. It is small and the only one in flight, so this never has to wait. Raises OSError."""
         self.used_at = time.monotonic()
-        await self._when_ready(lambda: self._socket.send(_REQUEST))
-        received = bytearray()
+        self._socket.send(_REQUEST)
+
+    async def response(self, max_bytes: int) -> bytes:
+        """Wait for the body of a successful response. Raises OSError, or ValueError for any other response."""
+        return await self._when_ready(lambda: self.response_nowait(max_bytes))
+
+    def response_nowait(self, max_bytes: int) -> bytes:
+        """Like `response`, but raise SSLWantReadError if more has to arrive. A later call continues from there."""
+        received = self._received
         while (end := received.find(b"\r\n\r\n")) < 0:
             if len(received) > _RECORD:
                 raise ValueError("the response's header is too long")
-            received += await self._receive()
+            received += self._receive()
         length = _CONTENT_LENGTH.search(received, 0, end + 2)
         if not received.startswith(b"HTTP/1.1 200 ") or length is None or (size := int(length[1])) > max_bytes:
             raise ValueError("the response is an error, or has no acceptable length")
         while len(received) < end + 4 + size:
-            received += await self._receive()
+            received += self._receive()
+        self._received = bytearray()
         return bytes(received[end + 4 :])
 
     def close(self) -> None:
         self._socket.close()
 
-    async def _receive(self) -> bytes:
-        if data := await self._when_ready(lambda: self._socket.recv(_RECORD)):
+    def _receive(self) -> bytes:
+        if data := self._socket.recv(_RECORD):
             return data
         raise ConnectionResetError("the agent closed the connection")
 

@@ -34,6 +34,8 @@ class Env:
     upgrades: Upgrades = field(default_factory=Upgrades)
     rewritten: MutatedObjects = field(default_factory=MutatedObjects)
     places: WorkerSlots = field(default_factory=WorkerSlots)
+    health_checks: WorkQueue = field(default_factory=WorkQueue)
+    """Health checks have their own queue and need no worker, so that a slow API server cannot delay them."""
     settled: dict[Key, SettledCluster | None] = field(default_factory=dict)
     """An entry for every cluster. It is None while the cluster needs full reconciles instead of health checks."""
 

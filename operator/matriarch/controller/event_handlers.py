@@ -23,8 +23,7 @@ from matriarch.controller.cluster.facts import is_ready
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.decide.ha.lease import without_wal_positions
-from matriarch.decide.ha.lease_codec import ANNOTATION, decode, encode
+from matriarch.decide.ha.lease_codec import ANNOTATION, text_without_wal_positions
 from matriarch.kube.cancel_requests import requests_of
 from matriarch.kube.client import Kube
 from matriarch.kube.kinds import GROUP, KINDS
@@ -49,7 +48,8 @@ OWNED = (
 
 log = logging.getLogger(__name__)
 
-_PAGE = 100  # resources per page of a watch's initial list
+_PAGE = 25  # resources per page of a watch's initial list; a parsed DatabaseCluster takes about 100 KiB
+_READ_BY_CLUSTER = ("Database", "MaintenanceSchedule")  # for its preloaded libraries and its restart windows
 
 
 CLIENTS_FIRST = 0.75
@@ -118,6 +118,8 @@ class EventHandlers:
             self._put(Key(kind, metadata["namespace"], metadata["name"]), None if event_type == "LISTED" else 0)
             if kind == "DatabaseCluster" and requests_of(body):
                 self._put(Key(cancel.KIND, metadata["namespace"], metadata["name"]), 0)
+            if kind in _READ_BY_CLUSTER and event_type in ("MODIFIED", "DELETED"):
+                self._put(Key("DatabaseCluster", metadata["namespace"], body["spec"]["cluster"]), 0)
 
     async def _leader_lease(self, body: Mapping[str, Any], **_: Any) -> None:
         if (body["metadata"].get("namespace"), body["metadata"]["name"]) == self._own_lease:
@@ -165,15 +167,10 @@ def _show(event: Mapping[str, Any], body: Mapping[str, Any]) -> None:
 
 
 def _without_renewal(body: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the Lease without the WAL position, which the primary updates with every renewal in async mode."""
+    """Return the Lease without the WAL positions, which the primary updates with every renewal."""
     metadata = body["metadata"]
     annotations = metadata.get("annotations") or {}
-    if '"wal"' not in annotations.get(ANNOTATION, ""):
-        return body
-    try:
-        text = encode(without_wal_positions(decode(annotations[ANNOTATION])))
-    except ValueError:
-        return body  # an unreadable Lease needs a reconcile
+    text = text_without_wal_positions(annotations.get(ANNOTATION, ""))
     return {**body, "metadata": {**metadata, "annotations": {**annotations, ANNOTATION: text}}}
 
 

@@ -8,6 +8,7 @@ the Lease and exits.
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import resource
@@ -37,7 +38,7 @@ from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.event_handlers import EventHandlers, LeaseWatchState
 from matriarch.controller.health import Health
 from matriarch.controller.queue import Key, WorkQueue
-from matriarch.controller.reconcile import RECONCILERS, resync, work
+from matriarch.controller.reconcile import RECONCILERS, resync, run_health_checks, work
 from matriarch.controller.settings import Settings
 from matriarch.controller.watching import watch
 from matriarch.kube.client import Kube
@@ -116,6 +117,7 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
         working = [
             asyncio.create_task(feed.follow_owned(env.kube, env.settings.watch_namespace or None), name="following"),
             asyncio.create_task(work(env), name="working"),
+            asyncio.create_task(run_health_checks(env), name="health checks"),
             asyncio.create_task(resync(env), name="resync"),
         ]
         try:
@@ -167,6 +169,10 @@ def main() -> int:
     configure_logging()
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # health checks keep a socket per instance
+    # A full collection stops every reconcile. Exempt the modules, and let parsed responses die before they are scanned.
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(20_000, 5, 10)
     try:
         asyncio.run(_main(operator_settings.from_environment()))
     except MatriarchError as e:

@@ -19,7 +19,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.controller.backup import context as backup_context
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
-from matriarch.controller.queue import Key
+from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.restore import application
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict
@@ -54,6 +54,13 @@ async def work(env: Env) -> None:
             runs.create_task(_run(await env.queue.get(), env))
 
 
+async def run_health_checks(env: Env) -> None:
+    """Start each health check when it is due, forever. At most one runs for each cluster."""
+    async with asyncio.TaskGroup() as runs:
+        while True:
+            runs.create_task(run_one(await env.health_checks.get(), env, env.health_checks))
+
+
 async def _run(key: Key, env: Env) -> None:
     try:
         await run_one(key, env)
@@ -61,9 +68,9 @@ async def _run(key: Key, env: Env) -> None:
         env.places.leave()
 
 
-async def run_one(key: Key, env: Env) -> None:
+async def run_one(key: Key, env: Env, queue: WorkQueue | None = None) -> None:
     """Run the reconciler for a key that was taken from the queue, and schedule the next reconcile."""
-    queue = env.queue
+    queue = queue or env.queue
     queue.discard_later(key)
     try:
         async with asyncio.timeout(DEADLINE):

@@ -6,6 +6,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -15,18 +16,24 @@ import pytest
 from bench.scale_copies import read_namespace
 from bench.scale_fleet import Fleet, SimulatedCluster
 from dev.host import PROJECT
+from matriarch.controller.cluster import status
 from matriarch.controller.cluster.health_check import KIND, check_health
 from matriarch.controller.env import Env
+from matriarch.controller.metrics.cluster import cluster_gauges
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.kube.client import Kube
+from matriarch.controller.reconcile import run_health_checks, run_one
+from matriarch.kube.client import Kube, Object
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 
 __all__ = ["cluster_world"]
 
 
 @pytest.fixture
-async def world(cluster_world: ClusterWorld) -> ClusterWorld:
+async def world(cluster_world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> ClusterWorld:
     """One cluster with pending Pods, under a controller that has a thousand others."""
+    began = time.time() - 1
+    monkeypatch.setattr(status, "_offset", lambda _: -began)  # progress is due every 300 s from now
     cluster_world.env.settled.update({Key("DatabaseCluster", "other", f"db{n}"): None for n in range(1000)})
     await cluster_world.create()
     await cluster_world.reconcile(3)
@@ -62,6 +69,14 @@ async def check(world: ClusterWorld) -> float | str:
     return queued.name
 
 
+async def reported(world: ClusterWorld) -> Object:
+    """Run a health check and the write that it may queue, and return the status."""
+    assert 0 < await check(world) <= 10
+    if world.env.queue.waiting:
+        await run_one(await world.env.queue.get(), world.env)
+    return await world.status()
+
+
 async def test_a_healthy_cluster_needs_the_api_server_only_to_report_progress(
     world: ClusterWorld, agents: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -70,18 +85,58 @@ async def test_a_healthy_cluster_needs_the_api_server_only_to_report_progress(
         polls = len(agents.polls)
         assert 0 < await check(world) <= 10
         assert len(agents.polls) == polls + 1
-    for seconds in (31, 62):
+        advance(patch, 301)
+        assert 0 < await check(world) <= 10
+    for seconds, is_due in ((31, False), (301, True), (332, False), (602, True)):
         before = await world.status()
         advance(monkeypatch, seconds)
-        assert 0 < await check(world) <= 10
-        after = await world.status()
-        assert after["instanceStatuses"][0]["lsn"] != before["instanceStatuses"][0]["lsn"]
+        after = await reported(world)
+        assert (after["instanceStatuses"][0]["lsn"] != before["instanceStatuses"][0]["lsn"]) == is_due
         assert after["conditions"] == before["conditions"]
+
+
+async def test_lag_is_reported_in_time_and_its_metric_is_always_current(
+    world: ClusterWorld, agents: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(METRICS, "seen", {(world.namespace, world.name): cluster_gauges(await world.resource())})
+    for step, (lag, written) in enumerate(((90.0, 90), (2.0, 2), (3.0, 2)), 1):
+        agents.overrides = {"orders-2": {"lag_seconds": lag}}
+        advance(monkeypatch, 30 * step)
+        assert (await reported(world))["instanceStatuses"][1]["lagSeconds"] == written
+        assert f'replica_lag_seconds{{cluster="orders",namespace="{world.namespace}"}} {lag}' in METRICS.text({}, {})
+    await world.kube.delete(*world.key)
+    await world.reconcile()
+    assert (world.namespace, world.name) not in METRICS.progress
+
+
+@pytest.mark.usefixtures("agents")
+async def test_an_interval_in_the_spec_is_kept(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.change(replication={"syncIntervalMilliseconds": 30_000})
+    await world.reconcile(3)
+    for seconds in (29, 58):
+        before = await world.status()
+        advance(monkeypatch, seconds)
+        assert (await reported(world))["reportedAt"] > before["reportedAt"]
+
+
+async def test_health_checks_continue_while_no_worker_is_free(world: ClusterWorld, agents: SimulatedCluster) -> None:
+    await world.change(replication={"healthCheck": {"intervalMilliseconds": 1000, "timeoutMilliseconds": 1000}})
+    await world.reconcile(3)
+    for _ in range(world.env.settings.workers):
+        await world.env.places.take(world.env.settings.workers)
+    polls, checking = len(agents.polls), asyncio.create_task(run_health_checks(world.env))
+    try:
+        async with asyncio.timeout(30):
+            while len(agents.polls) < polls + 3:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+    finally:
+        checking.cancel()
 
 
 async def test_any_other_report_of_an_agent_queues_a_full_reconcile(
     world: ClusterWorld, agents: SimulatedCluster
 ) -> None:
+    assert 0 < await check(world) <= 10
     for instance, change in (
         ("orders-1", {"door": "closed"}),
         ("orders-1", {"streams": []}),
@@ -100,9 +155,9 @@ async def test_any_other_report_of_an_agent_queues_a_full_reconcile(
 @pytest.mark.usefixtures("agents")
 async def test_progress_never_overwrites_a_newer_status(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     await world.kube.patch(*world.key, {"status": {"phase": "FailingOver"}}, subresource="status")
-    advance(monkeypatch, 31)
-    assert await check(world) == "orders"
-    assert (await world.status())["phase"] == "FailingOver"
+    advance(monkeypatch, 301)
+    assert (await reported(world))["phase"] == "FailingOver"
+    assert await asyncio.wait_for(world.env.queue.get(), 1) == world.key
 
 
 async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
@@ -129,4 +184,5 @@ def test_the_benchmark_runs(tmp_path: Path) -> None:
     healthy, stuck = map(json.loads, results.read_text().splitlines())
     assert (healthy["clusters"], healthy["ready"], healthy["reaction_s"]["samples"]) == (20, 20, 4)
     assert healthy["peak_rss_mib"] >= healthy["rss_mib"] > 0
+    assert len(healthy["harness_cpu_cores"]) == 3
     assert (stuck["stuck"], stuck["first_status_s"]["samples"]) == (2, 1)

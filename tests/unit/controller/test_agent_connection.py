@@ -23,6 +23,7 @@ CREDENTIALS = AgentCredentials("prod", "orders", CA, CA.certificate)
 
 @dataclass
 class Agent:
+    together: bool
     client: AgentClient = field(default_factory=AgentClient)
     status: dict = field(default_factory=lambda: {"role": "primary"})
     code: int = 200
@@ -37,15 +38,19 @@ class Agent:
         return web.json_response(status, status=self.code)
 
     async def poll(self, instance: str = "orders-1", limit: float = 5, credentials=CREDENTIALS) -> dict:
-        return await self.client.poll(credentials, instance, "127.0.0.1", limit=limit)
+        if not self.together:
+            return await self.client.poll(credentials, instance, "127.0.0.1", limit=limit)
+        if answers := await self.client.poll_all(credentials, {instance: "127.0.0.1"}, limit=limit):
+            return answers[instance]
+        raise Unavailable(instance)
 
 
-@pytest.fixture
-async def agent(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Agent]:
+@pytest.fixture(params=["poll", "poll_all"])
+async def agent(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Agent]:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=CA.certificate)
     context.verify_mode = ssl.CERT_REQUIRED
     load_pair(context, pki.issue(CA, "orders-1", [CREDENTIALS.host("orders-1")], datetime.now(UTC), server=True))
-    agent = Agent()
+    agent = Agent(together=request.param == "poll_all")
     runner = web.ServerRunner(web.Server(agent.respond))
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
@@ -56,8 +61,8 @@ async def agent(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Agent]:
 
 
 async def test_polls_share_a_connection_until_the_agent_restarts(agent: Agent) -> None:
-    for size in (0, 100_000, 5):
-        agent.status = {"reason": "x" * size}
+    for size, delay in ((0, 0), (100_000, 0), (7, 0.2), (5, 0)):
+        agent.status, agent.delay = {"reason": "x" * size}, delay
         assert await agent.poll() == agent.status
     assert len(agent.connections) == 1
     agent.connections[0].abort()
@@ -76,6 +81,7 @@ async def test_a_late_response_is_not_taken_for_the_next_one(agent: Agent) -> No
 
 @pytest.mark.parametrize(("code", "size"), [(503, 0), (200, 2 << 20)])
 async def test_an_error_or_an_oversized_response_is_no_status(agent: Agent, code: int, size: int) -> None:
+    await agent.poll()
     agent.code, agent.status = code, {"reason": "x" * size}
     with pytest.raises(Unavailable):
         await agent.poll()

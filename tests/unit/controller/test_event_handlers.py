@@ -95,3 +95,12 @@ def test_a_selection_is_of_labels_alone() -> None:
     assert selectors({CLUSTER_LABEL: "orders", "also": ""}, None) == {"labelSelector": f"also,{CLUSTER_LABEL}=orders"}
     with pytest.raises(Refused):
         selectors({CLUSTER_LABEL: "orders,!x"}, None)
+
+
+@pytest.mark.parametrize("kind", ["Database", "MaintenanceSchedule"])
+async def test_a_deleted_resource_queues_the_cluster_that_reads_it(kind: str) -> None:
+    keys: list[Key] = []
+    handlers = EventHandlers(lambda key, _: keys.append(key), [kind], ("system", "lock"))
+    body = {"kind": kind, "metadata": {"namespace": "prod", "name": "shop"}, "spec": {"cluster": "orders"}}
+    await handlers._resource({"type": "DELETED"}, body)
+    assert Key("DatabaseCluster", "prod", "orders") in keys

@@ -129,7 +129,10 @@ class Replication(Model):
     """
     health_check: HealthCheck | None = None
     sync_interval_milliseconds: Annotated[int, Field(ge=1000, le=3_600_000)] | None = None
-    """How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous."""
+    """How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous.
+
+    If unset, an operator with over 100 clusters reports less often while the replicas keep up.
+    """
     reads: Literal["strict", "bounded"] | None = None
     """`strict` (default): an old primary serves no reads once a new one has acknowledged a write. `bounded`: reads can
     be up to two seconds stale, but failover is faster.

@@ -30,6 +30,7 @@ class ReplicationFacts:
     pending_restart: tuple[str, ...] = ()
     conditions: Mapping[str, Problem] = field(default_factory=dict)
     """The faults, by a DatabaseCluster's condition types. A server outside Kubernetes uses the same terms."""
+    lag_age: str = ""  # such as " (as of 3m ago)", if the lag is not current
 
 
 # For each condition type: the check, its result, and the next step.
@@ -66,7 +67,7 @@ def check_replication(facts: ReplicationFacts) -> list[Check]:
     passed = {
         "network": f"Connected replicas: {listed(node.name for node in replicas)}." if replicas else None,
         "settings": "No setting needs attention." if facts.nodes else None,
-        "sync": f"The largest lag is {size(lag)}." if replicas else None,
+        "sync": f"The largest lag is {size(lag)}{facts.lag_age}." if replicas else None,
         "nodes": f"Healthy: {listed(node.name for node in facts.nodes)}." if facts.nodes else None,
     }
     skipped = "There is no replica." if facts.nodes else "No node has reported its state."

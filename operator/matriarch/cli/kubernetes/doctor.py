@@ -13,6 +13,7 @@ from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, ch
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
 from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, is_true
+from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.monitor import Monitor
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
@@ -190,7 +191,9 @@ def replication_facts(cluster: Object) -> ReplicationFacts:
         for each in status.get("instanceStatuses") or ()
     )
     pending = tuple(status.get("pendingRestart") or ())
-    return ReplicationFacts(cluster["metadata"]["name"], nodes, pending, _faults(cluster))
+    return ReplicationFacts(
+        cluster["metadata"]["name"], nodes, pending, _faults(cluster), lag_age(status, datetime.now(UTC))
+    )
 
 
 async def _performance_facts(monitor: Monitor) -> PerformanceFacts:

@@ -6,6 +6,7 @@ import re
 import signal
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import Any, Literal
 
 from matriarch.common.units import quantity
@@ -36,6 +37,7 @@ LONG_BACK_OFF = 40
 TOKEN_RENEWED = timedelta(hours=1)
 """The lifetime of a Pod's token. The kubelet renews it after 80% of this time, even if it became invalid earlier."""
 
+_decode_lease = lru_cache(maxsize=1)(decode)  # the agents of a cluster usually report the same text
 _ROLES: dict[str, Literal["primary", "replica", "none"]] = {"primary": "primary", "replica": "replica"}
 _PROMOTIONS: dict[str, Literal["wait", "refuse"]] = {"wait": "wait", "refuse": "refuse"}
 _STATES: dict[str, Literal["running", "done", "aborted"]] = {"running": "running", "done": "done"}
@@ -266,7 +268,7 @@ def _site(report: Object | None) -> Site | None:
 
 def _known_lease(text: Any) -> LeaseState | None:
     try:
-        return decode(text) if isinstance(text, str) and text else None
+        return _decode_lease(text) if isinstance(text, str) and text else None
     except ValueError:
         return None
 

@@ -4,75 +4,105 @@ A full reconcile sends about twenty requests, so one for each cluster in each he
 only a few dozen clusters. With more, a cluster whose plan has no actions is *settled*, whether it is ready or stuck. A
 health check then polls its agents, and decides again with their answers, the current time and the remembered objects.
 
-A health check never acts, and writes only WAL positions and lag to the status. Any other result queues a full reconcile
-at once, as does every watch event. Full reconciles also continue at a low rate, for changes that raise no event.
+While a healthy cluster's answers differ only in WAL positions, the decision is repeated only once in a sync interval.
+
+A health check never acts and never calls the API server. When WAL positions and lag are due in the status, it queues
+their write. Any other result queues a full reconcile at once, as does every watch event. Full reconciles also continue
+at a low rate, for changes that raise no event.
 """
 
 from __future__ import annotations
 
-import asyncio
+import json
 import time
 import zlib
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
-from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.health import CHECK_INTERVAL
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster import status
 from matriarch.controller.cluster.credentials.certificates import status_credentials
+from matriarch.controller.cluster.fingerprint import fingerprint
 from matriarch.controller.cluster.gather import agent_addresses
 from matriarch.controller.cluster.view import ClusterView, SettledCluster
 from matriarch.controller.env import Env
+from matriarch.controller.metrics.backup import archive_gauges
+from matriarch.controller.metrics.cluster import lag_gauges
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.decide.cluster import rollout
+from matriarch.decide.cluster import rollout, upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.plan import decide
+from matriarch.decide.cluster.server_certificate import ServerCertificate
+from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError
 
 KIND = "HealthCheck"
-FULL_RECONCILES_PER_SECOND = 2.0  # for all settled clusters together
-LONGEST_INTERVAL = 600.0  # seconds between two full reconciles of a cluster, however many there are
+PROGRESS = "Progress"
+FULL_RECONCILES_PER_SECOND = 2.0  # clusters settle only if full reconciles would be more frequent than this
+SECONDS_PER_CLUSTER = 2.0  # between two periodic full reconciles, for all settled clusters together
+LONGEST_INTERVAL = 1800.0  # seconds between two full reconciles of a cluster, however many there are
 OWN_CERTIFICATE_INTERVAL = 60.0  # seconds between full reconciles with `spec.tls`, whose Secret is not watched
 
+_LONGEST_UNDECIDED = 30.0  # seconds, even with a longer sync interval
+_BATCH = 0.25  # seconds; the checks within this time share a wake-up
 _GATHERED = ("ready", "api_away", "architecture", "config_generation", "pending_restart")
 """The fields of an agent's status from which `gather` derives other facts, which a health check cannot update."""
 
 
 def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: Env) -> float | None:
     """Start health checks after a full reconcile, if they can replace the next ones. Return the seconds until that."""
-    interval = min(len(env.settled) / FULL_RECONCILES_PER_SECOND, LONGEST_INTERVAL)
-    if view.certificate_condition is not None:
+    if requeue is None or len(env.settled) <= requeue * FULL_RECONCILES_PER_SECOND:
+        return requeue
+    interval = min(len(env.settled) * SECONDS_PER_CLUSTER, LONGEST_INTERVAL)
+    if view.certificate_condition is not None or view.server_certificate != ServerCertificate():
         interval = min(interval, OWN_CERTIFICATE_INTERVAL)
-    if requeue is None or interval <= requeue or plan.actions or _needs_polling(view):
+    if interval <= requeue or plan.actions or _needs_polling(view):
         return requeue
     if _plan(view) != replace(plan, requeue=requeue):
         return requeue  # another part of the reconcile, such as a major upgrade, has its own verdict or pace
     own_status = status.own_fields(view.resource.get("status") or {})
-    remembered = replace(
-        view,
+    credentials = status_credentials(view)
+    env.settled[key] = SettledCluster(
+        view=_remembered(view, own_status),
         resource=_with_status(view.resource, own_status),
-        facts=replace(view.facts, memory=cluster_facts.parse_saved_state(own_status)),
+        credentials=credentials,
+        addresses=agent_addresses(view) if credentials is not None else {},
+        gathered=_gathered(view.answers),
+    )
+    env.health_checks.add_after(key._replace(kind=KIND), requeue)
+    return _until_turn(key, interval)
+
+
+def _remembered(view: ClusterView, own_status: Object) -> ClusterView:
+    """Return the view without the large parts that a health check replaces or does not read."""
+    cluster = view.blueprint.cluster
+    unused: Object = {"conditions": [], "instance_statuses": [], "effective": None, "endpoints": None}
+    cluster = cluster.model_copy(update={"status": cluster.status.model_copy(update=unused)})
+    instances = tuple(replace(i, agent=None) for i in view.facts.instances)
+    return replace(
+        view,
+        resource={},
+        blueprint=replace(view.blueprint, cluster=cluster),
+        facts=replace(view.facts, instances=instances, memory=cluster_facts.parse_saved_state(own_status)),
         wanted={},
         existing={},
         answers={},
         lease=None if view.lease is None else replace(view.lease, manifest={}),
         lease_object=None,
     )
-    credentials = status_credentials(view)
-    addresses = agent_addresses(view) if credentials is not None else {}
-    env.settled[key] = SettledCluster(remembered, credentials, addresses, _gathered(view.answers))
-    env.queue.add_after(key._replace(kind=KIND), requeue)
-    return _until_turn(key, interval)
 
 
 def _until_turn(key: Key, interval: float) -> float:
     """Return the seconds until the key's fixed point in each interval, which spreads out work that began in a burst."""
-    return interval - (time.monotonic() + zlib.crc32(str(key).encode()) / 1000) % interval
+    return interval - (time.monotonic() + zlib.crc32(str(key).encode()) * _BATCH) % interval
 
 
 def _needs_polling(view: ClusterView) -> bool:
@@ -93,26 +123,75 @@ async def check_health(check: Key, env: Env) -> float | None:
     answers = await _poll_agents(settled, env)
     if env.settled.get(key) is not settled:
         return None  # a full reconcile has begun meanwhile
-    view = _updated_view(key, settled.view, answers, env)
+    interval = settled.view.facts.desired.health_interval
+    requeue: float | None = interval
+    if (current := fingerprint(answers)) != settled.fingerprint or _is_decision_due(settled, env.now()):
+        if (unchanged := _decide_again(key, settled, answers, env)) is None:
+            return None
+        view, plan, wanted = unchanged
+        requeue = plan.requeue
+        settled.fingerprint, settled.decided_at = current if _is_at_rest(view, plan) else None, view.now
+        METRICS.progress[key.namespace, key.name] = _progress_gauges(view, wanted)
+        # The last write followed its own decision, so it is always a little less than a whole interval ago.
+        if status.is_progress_due(view, view.resource["status"], wanted, env, early=interval / 2):
+            env.queue.add(key._replace(kind=PROGRESS), urgent=False)
+    if settled.view.blueprint.cluster.spec.backup is not None:
+        env.queue.add_after(key._replace(kind=OF_CLUSTER), CHECK_INTERVAL)
+    return _until_turn(check, interval) if requeue == interval else requeue
+
+
+@reconciles(PROGRESS)
+async def report_progress(report: Key, env: Env) -> None:
+    """Write a settled cluster's WAL positions and lag. They are polled again, because the key may have waited."""
+    key = report._replace(kind="DatabaseCluster")
+    if (settled := env.settled.get(key)) is None:
+        return
+    with env.places.waiting():
+        answers = await _poll_agents(settled, env)
+    if env.settled.get(key) is not settled or (unchanged := _decide_again(key, settled, answers, env)) is None:
+        return
+    view, _, wanted = unchanged
+    try:
+        written = await status.write(view.resource, wanted, env, if_unchanged=True)
+    except (ApiError, Unavailable):
+        written = None
+    if written is None:  # the resource has changed or is deleted, or the API server is unavailable
+        env.queue.add(key, urgent=False)
+    else:
+        settled.resource = _with_status(written, wanted)
+
+
+def _decide_again(
+    key: Key, settled: SettledCluster, answers: dict[str, Mapping[str, Any]], env: Env
+) -> tuple[ClusterView, Plan, Object] | None:
+    """Return the view, plan and status if only progress has changed. Otherwise queue a full reconcile."""
+    view = _updated_view(key, settled, answers, env)
     plan, held_until = _plan(view), view.facts.restarts_held_until
-    before = view.resource["status"]
-    wanted = status.status_of(view, plan.verdict, plan.memory)
+    before, wanted = view.resource["status"], status.status_of(view, plan.verdict, plan.memory)
     window_opened = held_until is not None and held_until <= view.now
     if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, wanted):
         env.queue.add(key)
         return None
-    if status.is_progress_due(view, before, wanted):
-        try:
-            written = await status.write(view.resource, wanted, env, if_unchanged=True)
-        except (ApiError, Unavailable):
-            written = None
-        if written is None:  # the resource has changed or is deleted, or the API server is unavailable
-            env.queue.add(key, urgent=False)
-            return None
-        settled.view.resource = _with_status(written, wanted)
-    if view.blueprint.cluster.spec.backup is not None:
-        env.queue.add_after(key._replace(kind=OF_CLUSTER), CHECK_INTERVAL)
-    return _until_turn(check, plan.requeue) if plan.requeue == view.facts.desired.health_interval else plan.requeue
+    return view, plan, wanted
+
+
+def _is_at_rest(view: ClusterView, plan: Plan) -> bool:
+    """Return whether the cluster is ready and waits for nothing, so that the same answers lead to the same plan."""
+    is_ready = plan.verdict.standing is Readiness.READY and plan.requeue == view.facts.desired.health_interval
+    return is_ready and not upgrade.unfinished(view.facts)
+
+
+def _is_decision_due(settled: SettledCluster, now: datetime) -> bool:
+    """Return whether this is the health check that is nearest to a sync interval after the last decision."""
+    interval = min(settled.view.blueprint.defaults.sync_interval_milliseconds / 1000, _LONGEST_UNDECIDED)
+    latest = interval - settled.view.facts.desired.health_interval / 2
+    return settled.decided_at is None or not 0 <= (now - settled.decided_at).total_seconds() < latest
+
+
+def _progress_gauges(view: ClusterView, current: Object) -> dict[str, float]:
+    replication = view.blueprint.cluster.spec.replication
+    delayed = {d.instance for d in (replication.delayed if replication is not None else None) or ()}
+    return lag_gauges(current, delayed) | archive_gauges(current)
 
 
 def _plan(view: ClusterView) -> Plan:
@@ -121,22 +200,15 @@ def _plan(view: ClusterView) -> Plan:
 
 
 async def _poll_agents(settled: SettledCluster, env: Env) -> dict[str, Mapping[str, Any]]:
+    """Return the answers by instance. A missing answer is itself a fact for the plan."""
+    if settled.credentials is None:
+        return {}
     limit = settled.view.blueprint.defaults.health_timeout_milliseconds / 1000
-
-    async def poll(instance: str, ip: str) -> Mapping[str, Any] | None:
-        assert settled.credentials is not None
-        try:
-            return await env.agents.poll(settled.credentials, instance, ip, limit=limit)
-        except MatriarchError:
-            return None  # the missing response is itself a fact for the plan
-
-    with env.places.waiting():
-        answers = await asyncio.gather(*(poll(instance, ip) for instance, ip in settled.addresses.items()))
-    return {instance: a for instance, a in zip(settled.addresses, answers, strict=True) if a is not None}
+    return await env.agents.poll_all(settled.credentials, settled.addresses, limit=limit)
 
 
-def _updated_view(key: Key, view: ClusterView, answers: dict[str, Mapping[str, Any]], env: Env) -> ClusterView:
-    now = env.now()
+def _updated_view(key: Key, settled: SettledCluster, answers: dict[str, Mapping[str, Any]], env: Env) -> ClusterView:
+    view, now = settled.view, env.now()
     facts = replace(
         view.facts,
         instances=tuple(
@@ -146,14 +218,15 @@ def _updated_view(key: Key, view: ClusterView, answers: dict[str, Mapping[str, A
         crowded=env.upgrades.crowded(key, now, env.settings.updates_at_once),
         tried_by=env.trials.tried_by(key, view.blueprint.image, now),
     )
-    return replace(view, now=now, facts=facts, answers=answers)
+    return replace(view, resource=json.loads(settled.resource), now=now, facts=facts, answers=answers)
 
 
 def _gathered(answers: Mapping[str, Mapping[str, Any]]) -> dict[str, list[Any]]:
     return {instance: [answer.get(name) for name in _GATHERED] for instance, answer in answers.items()}
 
 
-def _with_status(resource: Object, own_status: Object) -> Object:
+def _with_status(resource: Object, own_status: Object) -> str:
     """Return the parts of the resource that are needed to compute and write its status."""
     metadata = {name: resource["metadata"][name] for name in ("namespace", "name", "generation", "resourceVersion")}
-    return {"apiVersion": resource["apiVersion"], "kind": resource["kind"], "metadata": metadata, "status": own_status}
+    kept = {"apiVersion": resource["apiVersion"], "kind": resource["kind"], "metadata": metadata, "status": own_status}
+    return json.dumps(kept, separators=(",", ":"))

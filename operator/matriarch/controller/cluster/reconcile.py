@@ -27,6 +27,7 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.major_upgrade.reconcile import advance_upgrade
+from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import client_access
@@ -52,6 +53,14 @@ MEANWHILE = 5.0
 async def reconcile_cluster(key: Key, env: Env) -> float | None:
     """Reconcile one cluster, and return the seconds until its next reconcile."""
     env.settled[key] = None
+    try:
+        return await _reconcile(key, env)
+    finally:
+        if env.settled.get(key) is None:  # no health check will update these
+            METRICS.progress.pop((key.namespace, key.name), None)
+
+
+async def _reconcile(key: Key, env: Env) -> float | None:
     resource = await resource_of(key, env)
     if resource is None or "deletionTimestamp" in resource["metadata"]:
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # removes the cluster's backup metrics

@@ -1,13 +1,14 @@
 """Write the status of a DatabaseCluster with one server-side apply, and only when it has changed.
 
-Values that change constantly, such as LSN and lag, are reported every `syncIntervalMilliseconds`. Any other change is
-reported immediately.
+Values that change constantly, such as LSN and lag, are reported every `syncIntervalMilliseconds`, or less often in a
+large fleet (`decide/cluster/progress.py`). Any other change is reported immediately.
 """
 
 from __future__ import annotations
 
-import copy
-from datetime import UTC, datetime, timedelta
+import json
+import zlib
+from datetime import UTC, datetime
 from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
@@ -22,6 +23,7 @@ from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
+from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.conditions import Condition, cluster_conditions, conditions, hibernation_conditions, possible_loss
@@ -64,7 +66,7 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
     resource = view.resource
     before = own_fields(resource.get("status") or {})
     wanted = status_of(view, failed or plan.verdict, memory)
-    if not has_changed(before, wanted) and not is_progress_due(view, before, wanted):
+    if not has_changed(before, wanted) and not is_progress_due(view, before, wanted, env):
         return False
     view.resource = await write(resource, wanted, env) or resource
     return True
@@ -75,11 +77,23 @@ def has_changed(before: Object, wanted: Object) -> bool:
     return _without_volatile(before) != _without_volatile(wanted)
 
 
-def is_progress_due(view: ClusterView, before: Object, wanted: Object) -> bool:
-    """Return whether the constantly changing values have changed, and were last reported a sync interval ago."""
-    interval = timedelta(milliseconds=view.blueprint.defaults.sync_interval_milliseconds)
-    reported = cluster_facts.parse_timestamp(before.get("reportedAt"))
-    return (reported is None or view.now - reported >= interval) and _moving(before) != _moving(wanted)
+def is_progress_due(view: ClusterView, before: Object, wanted: Object, env: Env, *, early: float = 0.0) -> bool:
+    """Return whether the constantly changing values have changed, and are due in at most `early` seconds."""
+    if _moving(before) == _moving(wanted):
+        return False
+    if (reported := cluster_facts.parse_timestamp(before.get("reportedAt"))) is None:
+        return True
+    age, usual = (view.now - reported).total_seconds(), view.blueprint.defaults.sync_interval_milliseconds / 1000
+    replication = view.blueprint.cluster.spec.replication
+    is_default = replication is None or replication.sync_interval_milliseconds is None
+    if is_default and (longer := report_interval(usual, len(env.settled), before, wanted)) > usual:
+        return age > (view.now.timestamp() + _offset(view)) % longer
+    return age + early >= usual
+
+
+def _offset(view: ClusterView) -> float:
+    """Return the cluster's own point in each interval, so that the writes of a fleet do not come in bursts."""
+    return zlib.crc32(view.blueprint.cluster.metadata.uid.encode())
 
 
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
@@ -357,7 +371,7 @@ def without_none(values: Object) -> Object:
 
 def own_fields(status: Object) -> Object:
     """Return the fields and conditions of a status that this reconciler owns."""
-    found: Object = copy.deepcopy({k: v for k, v in status.items() if k not in _OTHERS})
+    found: Object = json.loads(json.dumps({k: v for k, v in status.items() if k not in _OTHERS}))  # a fast deep copy
     if "conditions" in found:
         found["conditions"] = [c for c in found["conditions"] if c.get("type") in OWN_CONDITIONS]
     return found

@@ -65,14 +65,17 @@ class ClusterView:
         return agent_credentials(self.blueprint.namespace, self.blueprint.name, self.authority)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class SettledCluster:
     """What the health checks of a cluster remember from its last full reconcile. See `health_check.py`."""
 
     view: ClusterView  # without the Kubernetes objects
+    resource: str  # its identity and own status as JSON, which takes a fifth of the memory
     credentials: AgentCredentials | None
     addresses: Mapping[str, str]  # of the running Pods
     gathered: Mapping[str, list[Any]]  # the parts of each agent's status on which other facts depend
+    fingerprint: int | None = None  # of the answers with which the cluster was last found healthy
+    decided_at: datetime | None = None
 
 
 def agent_credentials(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:

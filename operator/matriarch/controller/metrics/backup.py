@@ -41,6 +41,12 @@ def backup_gauges(
         found["matriarch_backup_unhealthy"] = float(healthy[0] == "False")
     if key_gone is not None:
         found["matriarch_backup_key_gone"] = float(key_gone)
+    return found | archive_gauges(status) | _stores(summary.get("stores") or (), now)
+
+
+def archive_gauges(status: Mapping[str, Any]) -> dict[str, float]:
+    """Return the gauges of the WAL archive and the WAL summarizer."""
+    found = {}
     condition = next((c for c in status.get("conditions") or () if c.get("type") == "ArchivingWal"), None)
     archive = status.get("walArchive")
     if condition is not None:  # Unknown counts as failing, because nothing confirms that WAL is stored
@@ -53,7 +59,7 @@ def backup_gauges(
     behind = [b for i in status.get("instanceStatuses") or () if (b := i.get("summariesBehindBytes")) is not None]
     if behind:
         found["matriarch_wal_summaries_behind_bytes"] = float(max(behind))
-    return found | _stores(summary.get("stores") or (), now)
+    return found
 
 
 def _stores(stores: Iterable[Mapping[str, Any]], now: datetime | None) -> dict[str, float]:

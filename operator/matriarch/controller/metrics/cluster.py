@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -38,10 +38,14 @@ def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
         gauges["matriarch_cluster_epoch"] = float(epoch)
     gauges["matriarch_cluster_monitoring_enabled"] = float((spec.get("monitoring") or {}).get("enabled") is not False)
     late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose
-    reporting = [i for i in status.get("instanceStatuses") or () if i["name"] not in late and "lagSeconds" in i]
-    if reporting:
-        gauges["matriarch_cluster_replica_lag_seconds"] = float(max(i["lagSeconds"] for i in reporting))
-    return ClusterMetrics(conditions, gauges)
+    return ClusterMetrics(conditions, gauges | lag_gauges(status, late))
+
+
+def lag_gauges(status: Mapping[str, Any], delayed: Container[str]) -> dict[str, float]:
+    lags = [
+        i["lagSeconds"] for i in status.get("instanceStatuses") or () if i["name"] not in delayed and "lagSeconds" in i
+    ]
+    return {"matriarch_cluster_replica_lag_seconds": float(max(lags))} if lags else {}
 
 
 def _comparison_gauges(status: Mapping[str, Any]) -> dict[str, float]:

@@ -113,6 +113,9 @@ class Metrics:
     The watch thread writes them, so they stay current even while all workers are busy.
     """
 
+    progress: dict[Place, dict[str, float]] = field(default_factory=dict)
+    """Newer values for gauges in `seen` and `clusters`, from health checks. A large fleet has older statuses."""
+
     def forget_missing(self, before: Mapping[Place, ClusterMetrics], there: Container[Place]) -> None:
         """Drop the metrics of clusters that were deleted while the watch was disconnected, which causes no event.
 
@@ -147,6 +150,10 @@ class Metrics:
         """
         return generate_latest(_Scrape(list(self._families(gauges, failing)))).decode()
 
+    def _newest(self, place: Place, gauges: Mapping[str, float]) -> dict[str, float]:
+        newer = self.progress.get(place, {})
+        return {name: newer.get(name, value) for name, value in gauges.items()}
+
     def _families(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> Iterator[Metric]:
         yield _family(
             "matriarch_controller_reconciles_total",
@@ -175,8 +182,8 @@ class Metrics:
                 for kind, status, reason in cluster.conditions
             ),
         )
-        yield from _gauges(("namespace", "cluster"), {place: cluster.gauges for place, cluster in seen})
-        yield from _gauges(("namespace", "cluster"), self.clusters)
+        yield from _gauges(("namespace", "cluster"), {place: self._newest(place, c.gauges) for place, c in seen})
+        yield from _gauges(("namespace", "cluster"), {p: self._newest(p, found) for p, found in self.clusters.items()})
         yield from _gauges(("namespace", "cluster", "schedule"), self.schedules)
         yield from _gauges(("namespace", "cluster", "migration"), self.migrations)
         yield from _gauges(("namespace", "cluster", "search_index"), self.search_indexes)

@@ -7,6 +7,7 @@ know are written only when they are set. A state that cannot be parsed is never 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,6 +19,7 @@ from matriarch.postgres.timeline import Switch, WalPosition
 
 ANNOTATION = "matriarch.dev/state"
 _MODES: dict[str, Mode] = {"alone": "alone", "async": "async", "quorum": "quorum", "follow": "follow"}
+_WAL_POSITIONS = re.compile(r',"(?:wal":\[[\d,]+\]|voterWal":\[(?:\[[^][]*\],?)+\])')
 
 
 def encode(state: LeaseState) -> str:
@@ -92,6 +94,11 @@ def decode(text: str) -> LeaseState:
         )
     except (KeyError, IndexError, TypeError, ValueError) as e:
         raise ValueError(f"the Lease's state can't be read: {e}") from e
+
+
+def text_without_wal_positions(text: str) -> str:
+    """Remove the positions that advance with every renewal from the output of `encode`, without parsing it."""
+    return _WAL_POSITIONS.sub("", text)
 
 
 def _member(member: Member | None) -> list[str] | None:
