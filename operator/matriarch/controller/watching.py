@@ -137,6 +137,7 @@ def _kopf_settings() -> kopf.OperatorSettings:
     s.watching.server_timeout, s.watching.client_timeout = 290, 300
     s.watching.connect_timeout = 10
     s.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
+    s.queueing.idle_timeout = 0.1  # an idle worker holds its last object, so the initial list would pile up in memory
     s.networking.request_timeout = 30
     s.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period
     s.persistence.finalizer = "matriarch.dev/operator"  # never set; overridden so that Kopf's default never appears

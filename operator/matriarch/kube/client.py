@@ -31,6 +31,7 @@ Keep = Callable[[Object], Object | None]
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the CLI also runs on systems other than Linux
 _SOON = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
 _PAGE = 100  # objects per page of a list, which bounds the size of a response
+_PACED_PAGE, _PACED_PAUSE = 25, 0.5  # objects, seconds
 MAX_LINE_BYTES = 64 << 10
 _LOG_INACTIVITY = 60.0  # seconds; a dead connection looks like a quiet log
 _APPLY = "application/apply-patch+yaml"  # JSON is valid YAML
@@ -118,14 +119,16 @@ class Kube:
         fields: Mapping[str, str] | None = None,
         keep: Keep | None = None,
         timeout: float | None = None,
+        paced: bool = False,
     ) -> _Objects:
         """Return all objects with these labels, from a consistent read. An empty label value matches any value.
 
         `fields` adds a field selector, and raises Invalid if the server does not support it. `keep` maps each object to
-        the part that the caller needs, or to None to drop it, so at most one page of full objects is in memory.
+        the part that the caller needs, or to None to drop it, so at most one page of full objects is in memory. `paced`
+        reads small pages with pauses, so that a long list in the background does not delay other calls.
         """
         items, _ = await self.list_with_version(
-            kind, namespace, labels=labels, fields=fields, keep=keep, timeout=timeout
+            kind, namespace, labels=labels, fields=fields, keep=keep, timeout=timeout, paced=paced
         )
         return items
 
@@ -139,13 +142,14 @@ class Kube:
         fields: Mapping[str, str] | None = None,
         keep: Keep | None = None,
         timeout: float | None = None,
+        paced: bool = False,
     ) -> tuple[_Objects, str]:
         """Like `list`, but also return the resource version from which a watch can start."""
         row = kind_named(kind)
         selection = selectors(labels, name, fields)
         for attempt in range(3):
             items: _Objects = []
-            query = {**selection, "limit": str(_PAGE)}
+            query = {**selection, "limit": str(_PACED_PAGE if paced else _PAGE)}
             try:
                 while True:
                     page = await self._call("GET", row.path(namespace), query=query, timeout=timeout)
@@ -155,6 +159,8 @@ class Kube:
                     if not more:
                         return items, version
                     query["continue"] = more
+                    if paced:
+                        await asyncio.sleep(_PACED_PAUSE)
             except Gone:  # the continue token expired because paging took minutes
                 if attempt == 2:
                     raise

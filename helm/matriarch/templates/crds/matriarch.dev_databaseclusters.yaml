@@ -999,6 +999,7 @@ spec:
                           type: integer
                     syncIntervalMilliseconds:
                       description: How often replica progress is checked and reported. Defaults to 30000. Streaming is continuous.
+                        If unset, an operator with over 100 clusters reports less often while the replicas keep up.
                       maximum: 3600000
                       minimum: 1000
                       type: integer
