@@ -80,6 +80,7 @@ STANDALONE = {
     "forecast": "--url file:dev.db",
     "insights": "--url file:dev.db",
     "inspect": "size --url file:dev.db",
+    "undo": "--store backups",
     "maintain": "--url file:dev.db",
     "restore": "--store backups --to file:dev.db",
     "topology plan": "--url postgresql://app@127.0.0.1:1/app --mode sharded",
