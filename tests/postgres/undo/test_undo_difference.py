@@ -23,7 +23,7 @@ def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
         CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0);
         CREATE TABLE typed (gone int, id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, j json, p point, f float8,
             n numeric, c citext UNIQUE, s text, t pair, old positive, at timestamptz, live interval, x xml, l text[],
-            big text, twice int GENERATED ALWAYS AS (old * 2) {"STORED" if POSTGRES_VERSION == "17" else "VIRTUAL"}
+            big text, twice int GENERATED ALWAYS AS (id * 2) {"STORED" if POSTGRES_VERSION == "17" else "VIRTUAL"}
             CHECK (twice < 100));
         ALTER TABLE typed DROP gone;
         INSERT INTO typed (j, p, f, n, c, t, old, at, live, x, l, big)
