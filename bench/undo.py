@@ -44,6 +44,13 @@ DATA = """
 DOCUMENT_BYTES = 819
 MISTAKE = """DELETE FROM customers WHERE id > {rows} / 20; UPDATE orders SET status = 'void' WHERE id > {rows} / 20"""
 DIGEST = "SELECT count(*), sum(hashtext(o::text || c::text)) FROM orders o JOIN customers c ON c.id = customer"
+# `timed` reports the largest process, which can be a backend of the temporary server.
+COMMAND = """
+import atexit, resource, sys
+from matriarch.cli.main import main
+atexit.register(lambda: print(f"own peak: {resource.getrusage(0).ru_maxrss >> 10} MiB", file=sys.stderr))
+main()
+"""
 JOB = """
 import asyncio, sys
 from matriarch.jobs.runner import Job
@@ -95,7 +102,7 @@ def measure(site: Site, rows: int) -> None:
         xid, lsn = execute("SELECT txid_current()"), execute("SELECT pg_current_wal_insert_lsn()::text")
         execute("COMMIT")
     site.switch_wal()
-    stop, command = threading.Event(), [sys.executable, "-m", "matriarch.cli.main", *site.arguments()]
+    stop, command = threading.Event(), [sys.executable, "-c", COMMAND, *site.arguments()]
     with ThreadPoolExecutor() as pool:
         writer = pool.submit(write_until, site, stop)
         try:
