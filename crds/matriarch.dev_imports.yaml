@@ -26,6 +26,7 @@ spec:
         - name: Phase
           type: string
           jsonPath: .status.phase
+          priority: 1
         - name: Writable
           type: string
           jsonPath: .status.writable
@@ -38,6 +39,7 @@ spec:
         - name: Percent
           type: integer
           jsonPath: .status.progress.percent
+          priority: 1
         - name: Lag
           type: integer
           jsonPath: .status.lagBytes

@@ -40,6 +40,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -120,6 +121,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -200,6 +202,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -280,6 +283,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -360,6 +364,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -440,6 +445,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -520,6 +526,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -600,6 +607,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -680,6 +688,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -760,6 +769,7 @@ data:
       IndexesValid = "False",
       TablesProtected = "False",
       Maintained = "False",
+      ImportHealthy = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do

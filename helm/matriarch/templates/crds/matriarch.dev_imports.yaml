@@ -33,6 +33,7 @@ spec:
         - name: Phase
           type: string
           jsonPath: .status.phase
+          priority: 1
         - name: Writable
           type: string
           jsonPath: .status.writable
@@ -45,6 +46,7 @@ spec:
         - name: Percent
           type: integer
           jsonPath: .status.progress.percent
+          priority: 1
         - name: Lag
           type: integer
           jsonPath: .status.lagBytes
