@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.kubeconfig import connect, kubectl
+from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, table
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
@@ -156,7 +157,7 @@ def render_status(obj: Object, now: datetime) -> str:
             lag = f"lag {size(each['lagBytes'])}"
             if each.get("lagSeconds") is not None:
                 lag += f" / {each['lagSeconds']:.1f} s"
-            parts.append(lag)
+            parts.append(lag + lag_age(state, now))
         if (each.get("upstream") or leader) != leader:
             parts.append(f"from {each['upstream']}")
         if each.get("message"):

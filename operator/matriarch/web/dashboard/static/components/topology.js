@@ -8,7 +8,7 @@ import { icon } from "./icons.js";
 import { emptyState } from "./states.js";
 
 /** The position of an instance in `names` selects its colour, as in the charts. */
-export function topology(summary, { nodes, primary }, names) {
+export function topology(summary, { nodes, primary, reportedAt }, names) {
   if (!nodes.length)
     return emptyState(
       "database",
@@ -31,12 +31,14 @@ export function topology(summary, { nodes, primary }, names) {
     );
   };
   const roots = nodes.filter((node) => !parentOf(node, nodes, root));
+  const isLagOld = nodes.length > 1 && Date.now() - Date.parse(reportedAt) > 60_000;
   return h(
     "div.card-body.topology",
     h(
       "ul.tree",
       roots.map((node) => branch(node)),
     ),
+    isLagOld && h("p.muted", `Lag as of ${format.relativeTime(reportedAt)}`),
   );
 }
 
