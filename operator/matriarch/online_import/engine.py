@@ -178,6 +178,8 @@ class Importer:
         if state is None or state.phase in ENDED or not await read_state(source):
             run = await self._begin(source, target, state)
             await initial_copy.copy_from_start(run)
+        elif self._options.offline and not state.offline:
+            raise Refused("This import was started online. Run `cancel` before an offline copy.", reason=WRONG_PHASE)
         else:
             await settle(run := self._run(source, target, state))
             if state.phase != Phase.COPYING:

@@ -89,7 +89,8 @@ async def renamed_roles(source: Side, target: Side, owner: str | None) -> dict[s
 async def copy_roles(run: ImportRun) -> None:
     """Create missing roles and update those created earlier. What the target refuses becomes a warning."""
     source, target, state = run.source, run.target, run.state
-    roles = {n: r for n, r in (await read_roles(source)).items() if r.referenced or not r.of_provider}
+    on_source = await read_roles(source)
+    roles = {name: role for name, role in on_source.items() if role.referenced or not role.of_provider}
     existing, passwords = await read_roles(target), await _verifiers(run)
     state.warnings = []
     if await target.session.fetchval("SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user"):
@@ -105,6 +106,9 @@ async def copy_roles(run: ImportRun) -> None:
     existing = await read_roles(target)
     if missing := sorted(roles.keys() - existing.keys() - state.renamed_roles.keys()):
         state.warnings.append(f"The target's login cannot create these roles: {format_names(missing)}.")
+    logins = {name for name, role in existing.items() if role.login}
+    if omitted := [name for name, role in on_source.items() if role.superuser and role.login and name not in logins]:
+        state.warnings.append(f"These superusers of the source have no login on the target: {format_names(omitted)}.")
     if reduced := [role.name for role in created if role.privileged]:
         state.warnings.append(
             f"Created without SUPERUSER, CREATEROLE, CREATEDB or REPLICATION: {format_names(reduced)}."

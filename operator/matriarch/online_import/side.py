@@ -33,6 +33,7 @@ _PARAMETERS = {
     "quote_all_identifiers": "off",
     "xmloption": "content",
     "array_nulls": "on",
+    "work_mem": "16MB",  # The catalog queries hash pg_depend.
     BYPASS_SETTING: "on",
 }
 _FACTS = """

@@ -77,6 +77,9 @@ class LocalServer(Postgres):
         super().start(str(self.programs / program))
         return self
 
+    def url(self, database: str = "postgres", user: str = "postgres") -> str:
+        return f"{super().url(database, user)}&port={self.port}"
+
     def sql(self, *statements: str, **where: str) -> list[tuple[Any, ...]]:
         with ThreadPoolExecutor(1) as thread:  # The test's event loop may be running.
             return thread.submit(super().sql, *statements, **where).result()

@@ -104,6 +104,7 @@ async def test_wrong_urls_and_wrong_order(pair, new_pair):
     assert [f.reason for f in (await Pair(target, source).importer().check()).obstacles] == ["VersionUnsupported"]
     assert await refusal(pair.importer().cutover()) == WRONG_PHASE
     await pair.importer().start()
+    assert await refusal(pair.importer(offline=True).start()) == WRONG_PHASE
     other = new_pair(source.server, target.server)
     for wrong in (Pair(target, source), Pair(source, other.target), Pair(other.source, target)):
         assert await refusal(wrong.importer().start()) == await refusal(wrong.importer().cutover()) == WRONG_PHASE
@@ -128,7 +129,9 @@ async def test_roles_arrive_without_the_providers_privileges(pair):
         "postgres",
     )
     pair.source.login = "hosted"
-    assert (await pair.importer().start()).roles_without_password == ("reporter",)
+    status = await pair.importer().start()
+    assert status.roles_without_password == ("reporter",)
+    assert any("provider" in warning for warning in status.warnings)
     assert await pair.target.column("SELECT rolname FROM pg_roles WHERE rolsuper OR rolcreaterole") == ["postgres"]
     assert await pair.target.column("SELECT rolcanlogin FROM pg_roles WHERE rolname ~ 'provider|rds_'") == [False]
     await (await asyncpg.connect(pair.target.url("hosted"))).close()
