@@ -10,7 +10,7 @@ import pytest
 from dev.applications.prisma_shop import PrismaShop
 from dev.imports import Import, as_superuser, hosted_database, pooled
 from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, resource
+from dev.product import Cluster, Database, resource
 from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, writing
 
 pytestmark = pytest.mark.timeout(600, func_only=True)
@@ -82,7 +82,8 @@ def test_a_hosted_database_comes_in_through_a_failover(kubectl, namespace):
 
 
 def ready_poolers(cluster):
-    pods = cluster.kubectl.list("pod", cluster.namespace, f"matriarch.dev/pooler-of={cluster.name}")
+    labels = f"matriarch.dev/pooler-of={cluster.name},matriarch.dev/pooler=rw"
+    pods = cluster.kubectl.list("pod", cluster.namespace, labels)
     return [
         pod["status"]["podIP"] for pod in pods if holds(pod, "Ready") and "deletionTimestamp" not in pod["metadata"]
     ]
@@ -96,7 +97,7 @@ def shop_at(database):
 def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl, namespace, postgres_18):
     old, new = Cluster(kubectl, namespace, "old"), Cluster(kubectl, namespace, "new")
     pooler = {"instances": 1, "resetSessions": True}
-    old.apply(instances=2, size="2Gi", pooler=pooler)
+    old.apply(instances=2, size="2Gi", pooler={**pooler, "mode": "both"})
     new.apply(instances=1, version="18", pooler=pooler, bootstrap={"database": "shop"})
     old.wait_ready()
     shop, imported = shop_at(pooled(old)), Import(new)
@@ -116,7 +117,11 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
         wait("the cut-over", lambda: json.loads(old.database().value(phase))["phase"] != "Following", timeout=60)
         kill(new, "-l", "matriarch.dev/import-of=new")
         print(imported.reach("CutOver"))
-        assert pooled(old).value(version) == 18
+        uri = old.credentials()["pooler-ro-uri"]
+        reader = Database(uri, kubectl.resolve(uri))
+        assert (pooled(old).value(version), reader.value(version)) == (18, 18)
+        for _ in range(2):  # also after the session was reset
+            assert reader.value("SHOW transaction_read_only") == "on"
         assert shop.use().order_id > before.order_id
         on_18 = shop.dumpdata()
         print(imported.reach("RolledBack"))

@@ -175,7 +175,8 @@ class Forwarding:
         self._entries = entries
 
     def _write_settings(self, entries: dict[str, Destination]) -> None:
-        self.settings.write_text(with_databases(self._mounted.read_text(), entries, str(self._relay.folder)))
+        mounted, relay = self._mounted.read_text(), self._relay
+        self.settings.write_text(with_databases(mounted, entries, str(relay.folder), read_only=relay.read_only))
 
 
 async def _logins_end(console: Console, database: str) -> bool:

@@ -18,7 +18,7 @@ import asyncpg
 from matriarch.agent.pooler.console import Console
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.engines.postgresql.remote_url import PUBLIC_CAS, Remote, parse_remote
-from matriarch.postgres.config.pgbouncer import RELAY_PORT, render_relay
+from matriarch.postgres.config.pgbouncer import RELAY_PORT, SET_READ_ONLY, render_relay
 from matriarch.postgres.import_route import Route
 from matriarch.postgres.sql import quote
 
@@ -31,7 +31,7 @@ class Relay:
 
     def __init__(self, program: str, folder: Path, output: int, *, read_only: bool) -> None:
         self.folder = folder
-        self._program, self._output, self._read_only = program, output, read_only
+        self._program, self._output, self.read_only = program, output, read_only
         self._process: asyncio.subprocess.Process | None = None
         self._route: Route | None = None
         self._remote: Remote | None = None
@@ -89,8 +89,8 @@ class Relay:
             # A forced user applies to every client, so only the owner is admitted.
             server |= {"user": remote.user, "password": remote.password}
             self._logins = {route.owner: (remote.user, remote.password)}
-        if self._read_only:
-            server["connect_query"] = "SET default_transaction_read_only = on"
+        if self.read_only:
+            server["connect_query"] = SET_READ_ONLY
         users, ca = self.folder / "relay-users.txt", self.folder / "relay-ca.crt"
         self._ca_file = str(ca) if route.ca else PUBLIC_CAS
         ca.write_text(route.ca)

@@ -20,6 +20,8 @@ RELAY_PORT = 5433
 """Names the Unix socket of the PgBouncer that connects to the other side of an Import."""
 _RELAY_DATABASE = "relay"
 _RELAY_CONNECTIONS = "10000"  # the main PgBouncer sets the real limit
+SET_READ_ONLY = "SET default_transaction_read_only = on"
+"""For the clients of the `ro` pooler, which are forwarded to the other side's primary."""
 
 Destination = Literal["local", "relay", "default"]
 """Where an imported database leads. It is `default` after the import."""
@@ -118,8 +120,10 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
     )
 
 
-def with_databases(settings: str, entries: Mapping[str, Destination], socket_dir: str) -> str:
+def with_databases(settings: str, entries: Mapping[str, Destination], socket_dir: str, *, read_only: bool) -> str:
     """Add the entries of imported databases to a rendered pgbouncer.ini."""
+    if read_only and "relay" in entries.values():
+        settings = settings.replace(_RESET, _RESET.replace("RESET ALL;", f"RESET ALL; {SET_READ_ONLY};"))
     default = next(line for line in settings.splitlines() if line.startswith("* = "))
     own = default.removeprefix("* = ")
     # PgBouncer would keep starting logins for the minimum while the database is paused, and count each as failed.
