@@ -49,6 +49,7 @@ lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt agai
 		$$compile requirements/docs.txt --group docs && \
 		$$compile requirements/api-fuzzer.txt --group api-fuzzer && \
 		$$compile requirements/wagtail.txt --group wagtail && \
+		$$compile requirements/wagtail-7.txt --group wagtail-7 && \
 		$$compile requirements/tpch.txt --group tpch && \
 		$$compile requirements/cli.txt pyproject.toml && \
 		$$compile requirements/dev.txt --extra dev pyproject.toml

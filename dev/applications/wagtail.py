@@ -23,6 +23,7 @@ from dev.host import PROJECT, run
 
 SITE = Path(__file__).with_name("wagtail_site")
 REQUIREMENTS = PROJECT / "requirements" / "wagtail.txt"
+FOR_POSTGRESQL_13 = REQUIREMENTS.with_name("wagtail-7.txt")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,7 @@ class Visit:
 class Wagtail:
     url: str
     media: Path  # uploaded images and documents
+    requirements: Path = REQUIREMENTS
 
     def at(self, url: str) -> Wagtail:
         """Return the same site with another database."""
@@ -57,8 +59,8 @@ class Wagtail:
             return self
         cached = cached_folder(
             "applications/wagtail-content",
-            fingerprint(REQUIREMENTS, SITE, str(seed), str(articles)),
-            lambda folder: fill(Wagtail(f"file:{folder / 'site.db'}", folder / "media")),
+            fingerprint(self.requirements, SITE, str(seed), str(articles)),
+            lambda folder: fill(Wagtail(f"file:{folder / 'site.db'}", folder / "media", self.requirements)),
         )
         shutil.copyfile(cached / "site.db", file)
         shutil.copytree(cached / "media", self.media, dirs_exist_ok=True)
@@ -101,7 +103,7 @@ class Wagtail:
             "PYTHONDONTWRITEBYTECODE": "",
         }
         return run(
-            cached_environment("applications/wagtail", REQUIREMENTS) / "python",
+            cached_environment("applications/wagtail", self.requirements) / "python",
             "-m",
             "django",
             *arguments,

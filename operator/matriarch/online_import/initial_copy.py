@@ -11,6 +11,7 @@ import io
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
+from typing import Literal
 
 import asyncpg
 
@@ -154,7 +155,8 @@ async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapsho
 
 async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: ImportedTable) -> None:
     queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
-    form, columns = "binary" if table.binary else "text", table.columns or None
+    form: Literal["binary", "text"] = "binary" if table.binary else "text"
+    columns = table.columns or None
 
     async def read() -> None:
         await reader.copy_from_table(

@@ -3,13 +3,13 @@
 import asyncio
 
 from dev.applications.prisma_shop import PrismaShop
-from dev.applications.wagtail import Wagtail
+from dev.applications.wagtail import FOR_POSTGRESQL_13, Wagtail
 from tests.postgres.online_import.servers import LEDGER, Load
 
 
 async def test_wagtail_from_a_hosted_postgresql_13(server, new_pair, tmp_path):
     pair = new_pair(server(13), server(18))
-    site, importer = Wagtail(pair.source.url(), tmp_path).create(articles=4), pair.importer()
+    site, importer = Wagtail(pair.source.url(), tmp_path, FOR_POSTGRESQL_13).create(articles=4), pair.importer()
     report = await importer.check()
     assert not report.obstacles
     assert not report.rollback_available

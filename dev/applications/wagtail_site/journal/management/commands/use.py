@@ -46,7 +46,7 @@ def browse(home):
     pages = home.get_descendants(inclusive=True)
     for draft in pages.not_live()[:MAX_PAGES]:
         get(visitor, draft.url, 404)
-    return {page.url: get(visitor, page.url).text for page in pages.live()[:MAX_PAGES]}
+    return {page.url: get(visitor, page.url).content.decode() for page in pages.live()[:MAX_PAGES]}
 
 
 def resume_session():
@@ -71,6 +71,6 @@ def publish(editor, home):
     response = editor.post(f"/admin/pages/add/journal/articlepage/{home.pk}/", form)
     assert response.status_code == 302, "the admin rejected the new page"
     page = ArticlePage.objects.get(slug=slug)
-    assert form["title"] in get(Client(), page.url).text
+    assert form["title"] in get(Client(), page.url).content.decode()
     assert search(slug) == [page], "the search index does not find the new page"
     return page.pk
