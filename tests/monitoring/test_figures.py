@@ -50,6 +50,9 @@ CONDITIONS = {
         "Stalled": ("True", "CertificatesUnreadable"),
         "SyncDegraded": ("True", "Alone"),
         "VolumePressure": ("True", "SeeMessage"),
+        "VolumesExpanded": ("False", "VolumeNotGrown"),
+        "TablesProtected": ("False", "TableMissing"),
+        "Maintained": ("False", "TaskFailed"),
     },
     "billing": {
         "Available": ("True", "PrimaryServes"),
@@ -208,11 +211,11 @@ def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
 
 
 def _writers() -> Object:
-    """Return a multi-primary cluster with a broken link."""
+    """Return a multi-primary cluster with a broken link, divergent rows and an orphan."""
     resource = _shown("writers", {})
     resource["status"] |= {
         "topology": {"members": [{"ready": True, "state": "Active"}] * 2, "links": [{"up": False}, {"up": True}]},
-        "comparison": {"result": {"comparedAt": rfc3339(NOW), "divergentRows": 0, "orphanedRows": 0}},
+        "comparison": {"result": {"comparedAt": rfc3339(NOW), "divergentRows": 2, "orphanedRows": 1}},
     }
     return resource
 
