@@ -84,7 +84,7 @@ def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
     assert site.rows() == before
     assert all(name in " ".join(result.warnings) for name in ("public.total", "public.cache"))
 
-    ((of_undo,),) = site.sql("SELECT xmin FROM cats")
+    ((of_undo,),) = site.sql(f"SELECT xmin FROM pg_replication_origin WHERE roname = 'matriarch_undo_{xid}'")
     assert site.undo(of_undo).outcome == "Applied"
     assert site.rows() == damaged
 
