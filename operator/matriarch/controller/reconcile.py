@@ -14,7 +14,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Awaitable, Callable
-from itertools import chain, repeat
+from itertools import count
 
 from matriarch.common.errors import Unavailable
 from matriarch.controller.backup import context as backup_context
@@ -97,11 +97,11 @@ async def run_one(key: Key, env: Env, queue: WorkQueue | None = None) -> None:
 
 async def resync(env: Env) -> None:
     """Queue every resource periodically. This bounds the delay that a lost event can cause."""
-    for is_repeat in chain([False], repeat(True)):
+    for cycle in count():
         for kind in (k for k in RECONCILERS if k in KINDS):  # the other keys are not Kubernetes kinds
             seen = METRICS.seen.copy()
             keep = _open_place if kind == "Backup" else _place
-            paced = is_repeat and kind == "DatabaseCluster"  # the first list is urgent: it gives the size of the fleet
+            paced = cycle > 0 and kind == "DatabaseCluster"  # the first list is urgent: it gives the size of the fleet
             try:
                 found = await env.kube.list(kind, env.settings.watch_namespace or None, keep=keep, paced=paced)
             except (ApiError, Unavailable) as e:
