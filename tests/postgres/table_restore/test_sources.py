@@ -67,6 +67,16 @@ def test_an_owner_restores_a_truncated_table_from_its_own_backup(target: Postgre
     assert sql('SELECT count(DISTINCT id) FROM old."User"') == [(300000,)]
 
 
+def test_a_backup_that_does_not_load_shows_no_row_value(target: Postgres, tmp_path: Path) -> None:
+    target.sql("CREATE DATABASE shop")
+    function, url = "CREATE OR REPLACE FUNCTION f(text) RETURNS int RETURN ", target.url("shop")
+    table = ("CREATE TABLE t (a text CHECK (f(a) > 0))", "INSERT INTO t VALUES ('swordfish')")
+    target.sql(f"{function} 1", *table, f"{function} $1::int", database="shop")
+    matriarch("backup", "--url", url, "--store", tmp_path, "--unencrypted")
+    output = matriarch("restore", "--store", tmp_path, "--to", url, "--table", "t", "--into-schema", "old", expect=1)
+    assert ("[RestoreFailed]" in output, "swordfish" in output) == (True, False)
+
+
 @pytest.fixture
 def archived(place: Path, s3server, tmp_path: Path) -> Iterator[Archived]:
     settings = ("shared_preload_libraries = timescaledb", "timescaledb.telemetry_level = off")

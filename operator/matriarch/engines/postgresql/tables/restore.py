@@ -15,7 +15,7 @@ import asyncpg
 
 from matriarch.common.cancellation import in_thread
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.engines.postgresql.drill.recovered import RecoverySource, recovered
 from matriarch.engines.postgresql.drill.run import make_server_in, remove_server
@@ -180,16 +180,30 @@ async def _loaded(
         await place.create(major)
         async with asyncio.timeout(_START_TIMEOUT):
             await place.start(restored_extensions(opened.details.databases))
-        done = await restore(
+        database = await _load(
             RestoreRequest(
                 store=store, servers=[place.server], keys=source.keys, task=load, tracker=tracker, stop=source.stop
             )
         )
         tracker.warnings.clear()  # they concern only the temporary server
         is_complete = not databases[task.database].unlogged_skipped
-        yield _RestoredBackup(place.server, done.databases[0], opened.body.name, has_unlogged_rows=is_complete)
+        yield _RestoredBackup(place.server, database, opened.body.name, has_unlogged_rows=is_complete)
     finally:
         await in_thread(lambda: remove_server(place))
+
+
+async def _load(request: RestoreRequest) -> str:
+    """Load the backup, and return the name of its database."""
+    try:
+        return (await restore(request)).databases[0]
+    except Corrupt as error:
+        if error.reason != Reason.RESTORE_FAILED:
+            raise
+        raise Corrupt(
+            "The backup does not load into a temporary server, so no table was restored. PostgreSQL's message can "
+            "quote a row, and is left out. A restore of the whole backup under a new name shows it.",
+            reason=error.reason,
+        ) from None
 
 
 def _require_server_programs(major: int) -> None:
