@@ -59,6 +59,7 @@ def _show_text(result: UndoResult, samples: Sequence[RowSample]) -> None:
     show(summarize(result))
     if result.conflicts and result.outcome != "Applied":
         note("Resolve the conflicts, or revert everything else with --apply --skip-conflicts.")
+        note("A transaction is undone only once, so a later run does not revert skipped rows.")
     elif result.outcome == "Previewed":
         note("Add --apply to revert.")
 

@@ -90,7 +90,7 @@ def summarize(result: UndoResult) -> str:
     xid, rows, conflicts = result.transaction, _rows(result.reverted), _rows(result.conflicting_rows)
     match result.outcome:
         case "AlreadyUndone":
-            return f"Transaction {xid} has already been undone. Nothing was changed."
+            return f"Transaction {xid} has already been undone, except for anything skipped then. Nothing was changed."
         case "Conflicts":
             return f"Conflicts in {conflicts} stopped the undo of transaction {xid}. Nothing was changed."
         case "Previewed":

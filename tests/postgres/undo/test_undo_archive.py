@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 import pytest
 
 from matriarch.common.errors import Refused
+from matriarch.engines.postgresql.recovery import restore
 from matriarch.engines.postgresql.undo import run
 from tests.postgres.backup.bed import in_loop
 from tests.postgres.undo.archived_site import Site
@@ -84,6 +85,30 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
             in_loop(run.list_transactions(shared_site.postgres.server(), site.source, since))
         result = site.undo(xid - (3 << 32))
         assert (result.transaction, result.reverted) == (xid, 20)
+
+
+def test_unrelated_tables_are_restored_only_if_replay_needs_them(place, monkeypatch):
+    original, restored = restore.restore, []
+
+    def observe(request):
+        original(request)
+        restored.append(any((request.directory / path).read_bytes()))
+
+    monkeypatch.setattr(restore, "restore", observe)
+    with Site(place, "full_page_writes = on").running() as site:
+        site.create(f"""{NUMBERS}; CREATE TABLE other AS SELECT g AS id, ARRAY[g] AS a FROM generate_series(1, 3000) g;
+                        CREATE INDEX ON other (id); CREATE INDEX ON other USING gin (a);
+                        CREATE TABLE idle WITH (autovacuum_enabled = off) AS SELECT 1""")
+        ((path,),) = site.sql("SELECT pg_relation_filepath('other')")
+        site.sql("UPDATE other SET id = -id WHERE id < 500", "DELETE FROM other WHERE id > 2000", "VACUUM other")
+        assert (site.undo(site.commit("DELETE FROM t")).reverted, restored) == (100, [False])
+
+        for value in ("off", "on"):
+            site.postgres.sql(f"ALTER SYSTEM SET full_page_writes = {value}")
+            site.postgres.stop()
+            site.postgres.start()
+            site.commit("DELETE FROM idle")
+        assert (site.undo(site.commit("DELETE FROM t")).reverted, restored) == (100, [False, False, True])
 
 
 def test_hypertables_are_refused_but_tables_beside_them_are_not(place):

@@ -112,15 +112,48 @@ def test_only_the_audit_trail_and_logical_decoding_see_an_undo(site, monkeypatch
     ]
 
 
-def test_an_error_shows_no_row_value(site):
+@pytest.mark.parametrize(("value", "state"), [("name::int", "22P02"), ("reject(name)", "55000")])
+def test_an_error_shows_no_row_value(site, value, state):
     site.create(f"{FAMILY}; UPDATE parents SET name = 'hunter' || id")
     xid = site.commit("DELETE FROM parents")
-    site.commit("CREATE INDEX ON parents ((name::int)); ALTER DATABASE app SET log_statement = 'all'", user="postgres")
-    with pytest.raises(Refused, match=r"22P02.*parents") as refusal:
+    site.commit(f"""CREATE FUNCTION reject(text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+                        $$BEGIN RAISE '%', $1 USING ERRCODE = '55000'; END$$;
+                    CREATE INDEX ON parents (({value}))""")
+    site.commit("ALTER DATABASE app SET log_statement = 'all'", user="postgres")
+    with pytest.raises(Refused, match=f"{state}.*parents") as refusal:
         site.undo(xid)
     assert "hunter" not in "".join(traceback.format_exception(refusal.value))
     assert "hunter" not in (site.postgres.folder / "log").read_text()
     assert site.sql("TABLE children") == []
+
+
+def test_functions_get_neither_the_rows_nor_the_privileges_of_another_owner(site):
+    site.create("""
+        CREATE FUNCTION sees_nothing() RETURNS boolean LANGUAGE plpgsql AS $$BEGIN
+            RETURN NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = pg_my_temp_schema()
+                               AND relname ~ to_regclass('vault')::oid::text AND has_table_privilege(oid, 'SELECT'));
+        END$$;
+        CREATE FUNCTION num_nulls(bigint) RETURNS int RETURN (current_user = 'postgres')::int;
+        CREATE TABLE notes (body text PRIMARY KEY CHECK (sees_nothing())); INSERT INTO notes VALUES ('a')""")
+    site.commit("CREATE TABLE vault (id bigint PRIMARY KEY); INSERT INTO vault VALUES (1)", user="postgres")
+    result = site.undo(site.commit("DELETE FROM notes; DELETE FROM vault", user="postgres"))
+    assert (site.conflicts(), result.reverted) == (set(), 2)
+
+
+def test_a_write_that_waits_for_a_reinserted_row_is_kept(site, monkeypatch):
+    site.create("CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, note text); INSERT INTO t VALUES (1, 1), (2, 2)")
+    xid = site.commit("UPDATE t SET n = -n; UPDATE t SET n = 3 + n")
+    write, waiting = transaction._write, "SELECT 1 FROM pg_locks WHERE NOT granted"
+
+    async def write_while_a_client_waits(session, table):
+        pool.submit(site.commit, "UPDATE t SET note = 'later'")
+        await asyncio.to_thread(wait, lambda: site.postgres.sql(waiting), "the client waits")
+        await write(session, table)
+
+    monkeypatch.setattr(transaction, "_write", write_while_a_client_waits)
+    with ThreadPoolExecutor() as pool:
+        site.undo(xid)
+    assert site.rows() == {"t": ["(1,1,later)", "(2,2,later)"]}
 
 
 def test_writers_that_commit_during_the_undo_keep_their_writes(site):

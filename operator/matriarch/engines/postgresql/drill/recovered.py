@@ -86,7 +86,9 @@ class PlanFetcher(physical.RecordingFetcher):
 
 
 @asynccontextmanager
-async def restored_files(source: RecoverySource, plan: RecoveryPlan) -> AsyncIterator[TemporaryServer]:
+async def restored_files(
+    source: RecoverySource, plan: RecoveryPlan, omitted: frozenset[str] = frozenset()
+) -> AsyncIterator[TemporaryServer]:
     """Yield a server that has the backup's files and recovery settings but is not started. It is deleted on exit."""
     place = make_server_in(source.folder)
     place.overrides |= {"fsync": "off", "full_page_writes": "off"}
@@ -98,6 +100,7 @@ async def restored_files(source: RecoverySource, plan: RecoveryPlan) -> AsyncIte
             directory=place.data,
             allow_unencrypted=source.allow_unencrypted,
             temporary=True,
+            omitted=omitted,
             tracker=source.tracker,
             stop=source.stop,
         )

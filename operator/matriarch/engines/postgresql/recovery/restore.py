@@ -16,7 +16,7 @@ import itertools
 import os
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from matriarch.common.cancellation import StopFlag
@@ -27,7 +27,7 @@ from matriarch.common.workers import work
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.engines.postgresql.basebackup.exclude import CONTROL
-from matriarch.engines.postgresql.basebackup.file_map import FileMap
+from matriarch.engines.postgresql.basebackup.file_map import File, FileMap
 from matriarch.engines.postgresql.recovery import file_writer, reuse, settings, standalone
 from matriarch.engines.postgresql.recovery.merge import SourcePack
 from matriarch.engines.postgresql.recovery.unpacking import merge_chain, read_packs
@@ -54,6 +54,7 @@ class PhysicalRestoreRequest:
     - `alone` configures the copy so that a user can start it manually on any machine. Without it, the caller must
       supply its own settings.
     - `temporary` skips the flush to disk, for a copy that need not survive a crash.
+    - `omitted` has the paths of relations whose main fork is restored as zeros.
     """
 
     store: Store
@@ -68,6 +69,7 @@ class PhysicalRestoreRequest:
     reuse: Path | None = None
     alone: bool = False
     temporary: bool = False
+    omitted: frozenset[str] = frozenset()
     workers: int = 2
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
@@ -92,8 +94,9 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
         made = _make_directory(request.directory)
     except OSError as error:
         raise _write_error(request, error) from error
+    reads_everything = request.reuse is None and not request.omitted
     try:
-        with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=request.reuse is None):
+        with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=reads_everything):
             _fill(request, contents, sources)
     except OSError as error:
         _empty(request.directory, made)
@@ -159,13 +162,23 @@ def _empty(directory: Path, made: bool) -> None:
             directory.rmdir()
 
 
+def _is_omitted(request: PhysicalRestoreRequest, file: File) -> bool:
+    return file.path.partition(".")[0] in request.omitted  # A relation's later segments end in .1, .2 and so on.
+
+
 def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack]) -> None:
     root, tracker = request.directory, request.tracker
+    if request.omitted:
+        sources = [
+            replace(source, places=needed)
+            for source in sources
+            if (needed := {at: place for at, place in source.places.items() if not _is_omitted(request, place.file)})
+        ]
     tracker.step("Restoring", bytes_total=sum(s.pack.size for s in sources))
     for folder in contents.directories:
         (root / folder.path).mkdir(mode=folder.mode | 0o700)
     for file in contents.files:
-        if not file.pieces:
+        if not file.pieces or _is_omitted(request, file):
             file_writer.create(root, file)
     with reuse.opened(request.reuse) as old:
         read_packs(request.store, sources, request.workers, tracker, request.stop, root, old)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -19,6 +19,8 @@ class Column:
     type: str
     generated: str | None  # the expression
     is_always_identity: bool
+    type_members: list[str] = field(compare=False)  # the enum labels and composite fields in its type, with their IDs
+    version: str | None = field(compare=False)  # ALTER COLUMN TYPE changes it, and VACUUM FULL does not.
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,7 @@ class Relation:
     root: int  # its own OID, unless it is a partition
     is_partitioned: bool
     leaves: list[int]  # the tables that store its rows, without inheritance children
+    search_path: list[str]  # for the functions that its checks and indexes call
 
     @property
     def scan(self) -> str:
@@ -89,17 +92,39 @@ def _comparison(operator: str, collation: str) -> str:
         FROM pg_operator WHERE oid = {operator})"""
 
 
+# Whoever can create a function on the search path can overload a built-in one, which must not run as a superuser.
 _RELATION = """
     SELECT oid, oid::regclass::text, relnamespace::regnamespace::text, quote_ident(relname), relowner::regrole::text,
            coalesce(pg_partition_root(oid)::oid, oid), relkind = 'p',
            CASE relkind WHEN 'p' THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(oid) WHERE isleaf)
-                ELSE ARRAY[oid] END
+                ELSE ARRAY[oid] END,
+           ARRAY(SELECT quote_ident(nspname) FROM pg_namespace n WHERE (n.oid = relnamespace OR nspname = 'public')
+                 AND NOT EXISTS (SELECT FROM pg_roles owner, pg_roles other
+                                 WHERE owner.oid = relowner AND owner.rolsuper AND NOT other.rolsuper
+                                   AND other.rolname !~ '^pg_' AND (has_schema_privilege(other.oid, n.oid, 'CREATE')
+                                                                    OR pg_has_role(other.oid, nspowner, 'MEMBER')))
+                 ORDER BY n.oid <> relnamespace)
     FROM pg_class WHERE oid = $1
 """
-_COLUMNS = """
-    SELECT attnum, quote_ident(attname), format_type(atttypid, atttypmod), pg_get_expr(adbin, adrelid),
-           attidentity = 'a'
-    FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) AND attgenerated <> ''
+_TYPE_MEMBERS = """
+    WITH RECURSIVE used (oid) AS (
+        SELECT a.atttypid WHERE a.atttypid >= 16384
+        UNION SELECT unnest(ARRAY[typbasetype, typelem]
+                            || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid)
+                            || ARRAY(SELECT rngsubtype FROM pg_range WHERE oid IN (rngtypid, rngmultitypid)))
+              FROM used JOIN pg_type USING (oid))
+    SELECT ROW(e.oid, enumlabel)::text FROM used JOIN pg_enum e ON enumtypid = used.oid
+    UNION ALL
+    SELECT ROW(oid, attnum)::text FROM used JOIN pg_type USING (oid)
+    JOIN pg_attribute ON attrelid = typrelid AND NOT attisdropped
+"""
+# ALTER COLUMN TYPE creates the default again, and can also update the rows of later columns. Every rewrite updates
+# those that have `atthasmissing`.
+_COLUMNS = f"""
+    SELECT attnum, quote_ident(attname), format_type(atttypid, atttypmod),
+           CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, adrelid) END, attidentity = 'a', ARRAY({_TYPE_MEMBERS}),
+           coalesce(d.oid::text, CASE WHEN NOT atthasmissing THEN a.xmin::text END)
+    FROM pg_attribute a LEFT JOIN pg_attrdef d ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum
 """
 _INDEX_OPERATOR = """coalesce(

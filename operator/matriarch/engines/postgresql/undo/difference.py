@@ -38,7 +38,7 @@ class TableDifference:
     columns: list[Column]
     leaves: list[WrittenLeaf]
     file: Path
-    """COPY text: an ID that is unique across tables, the OIDs of the old and new leaf, and the old and new row."""
+    """COPY text: an ID that is unique across tables, the old and new leaf's OID, the new TID, and the two rows."""
 
 
 _WRITTEN = """
@@ -98,9 +98,9 @@ _PAIRS = """
             LATERAL (SELECT * FROM successors s WHERE (s.file, s.at) = (c.next_file, c.next_at) OFFSET 0) s),
     pairs AS (SELECT row_number() OVER () AS pair, c.*
               FROM chain c JOIN after a ON (a.file, a.at) = (next_file, next_at))
-    SELECT {first_id} + row_number() OVER (), o.rel, n.rel, o.body, n.body
+    SELECT {first_id} + row_number() OVER (), o.rel, n.rel, n.at, o.body, n.body
     FROM (SELECT rel, body, coalesce(pair::text, rel::text || key) AS same FROM old LEFT JOIN pairs USING (file, at)) o
-    FULL JOIN (SELECT rel, body, coalesce(pair::text, rel::text || key) AS same
+    FULL JOIN (SELECT rel, new.at, body, coalesce(pair::text, rel::text || key) AS same
                FROM new LEFT JOIN pairs ON (new.file, new.at) = (next_file, next_at)) n USING (same)
     WHERE (o.rel, o.body) IS DISTINCT FROM (n.rel, n.body)
 """

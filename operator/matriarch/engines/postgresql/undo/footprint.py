@@ -28,6 +28,9 @@ class BlockSet:
             self._groups += bytes(group + 1 - len(self._groups))
         self._groups[group] = 1
 
+    def __contains__(self, block: int) -> bool:
+        return block // _GROUP < len(self._groups) and bool(self._groups[block // _GROUP])
+
     def multirange(self) -> str:
         """Return an int8multirange that contains the blocks, and some of their neighbours."""
         runs = re.finditer(b"\x01+", self._groups)

@@ -122,6 +122,13 @@ async def is_undone(session: Session, xid: int) -> bool:
     return True
 
 
+async def undos_and_undone(session: Session) -> list[int]:
+    """Return the IDs of all undos, and of the transactions that they reverted."""
+    query = """SELECT xmin, undone::bigint FROM pg_replication_origin,
+               substring(roname, '^matriarch_undo_([0-9]+)$') undone WHERE undone IS NOT NULL"""
+    return [xid for row in await session.fetch(query) for xid in row]
+
+
 def error_without_values(error: Exception) -> str:
     """Describe an error. PostgreSQL's message is used only if its class never quotes a value."""
     if not isinstance(error, asyncpg.PostgresError):

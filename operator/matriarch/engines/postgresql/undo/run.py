@@ -5,7 +5,8 @@ Searching    Read the WAL with pg_waldump (ranking.py, footprint.py).
 Restoring    Restore a physical backup into a temporary server.
 Replaying    Take snapshots just before and just after the commit (snapshots.py).
 Reading      Write the difference to files (difference.py).
-Comparing    Compare it with the live rows (revert/plan.py).
+Comparing    Compare it with the live rows (revert/plan.py). If some were written again, search the later WAL
+             (later_writes.py), and compare once more (revert/identity.py).
 Checking     Find the conflicts (revert/conflicts.py).
 Reverting    Create a restore point, write the rows and commit (revert/transaction.py).
 """
@@ -18,13 +19,13 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 import asyncpg
 
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.progress import ProgressTracker
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.undo import RowSample, TransactionList, UndoResult
 from matriarch.engines.postgresql.drill.recovered import RecoverySource
@@ -33,9 +34,11 @@ from matriarch.engines.postgresql.undo import live, ranking
 from matriarch.engines.postgresql.undo.catalog import cannot_undo
 from matriarch.engines.postgresql.undo.difference import TableDifference, write_difference
 from matriarch.engines.postgresql.undo.footprint import Footprint, find_footprint
+from matriarch.engines.postgresql.undo.later_writes import load_later_writes
 from matriarch.engines.postgresql.undo.records import full_xid
 from matriarch.engines.postgresql.undo.revert.transaction import UndoRequest, revert
 from matriarch.engines.postgresql.undo.snapshots import around_commit
+from matriarch.engines.postgresql.undo.unrelated_files import unrelated_files
 from matriarch.engines.postgresql.undo.wal import ArchivedWal
 from matriarch.postgres.timeline import follows
 
@@ -90,14 +93,32 @@ async def undo(
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
         footprint = await in_thread(lambda: find_footprint(wal, xid, folder))
         database = await _require_database(server, facts, footprint)
-        async with around_commit(source, wal, footprint) as snapshots:
-            source.tracker.step("Reading")
-            tables, warnings = await write_difference(snapshots, footprint, request.skip_tables, folder)
+        async with live.superuser_session(server, database) as session:
+            omitted = await unrelated_files(session, footprint)
+        tables, warnings = await _read_difference(source, wal, footprint, request, folder, omitted)
         committed = footprint.commit.time.isoformat().replace("+00:00", "Z")
         result = UndoResult(
             outcome="Previewed", transaction=xid, committed=committed, database=database, warnings=tuple(warnings)
         )
-        return await _revert_with_retries(server, facts, footprint, tables, request, result, source.tracker)
+        return await _revert_with_retries(server, facts, footprint, tables, request, result, source, folder)
+
+
+async def _read_difference(
+    source: RecoverySource,
+    wal: ArchivedWal,
+    footprint: Footprint,
+    request: UndoRequest,
+    folder: Path,
+    omitted: frozenset[str],
+) -> tuple[list[TableDifference], list[str]]:
+    try:
+        async with around_commit(source, wal, footprint, omitted) as snapshots:
+            source.tracker.step("Reading")
+            return await write_difference(snapshots, footprint, request.skip_tables, folder)
+    except (Corrupt, asyncpg.PostgresError, *live.CONNECTION_ERRORS) as error:
+        if not omitted or (isinstance(error, Corrupt) and error.reason != Reason.RESTORE_FAILED):
+            raise
+    return await _read_difference(source, wal, footprint, request, folder, omitted=frozenset())
 
 
 @contextmanager
@@ -148,7 +169,8 @@ async def _revert_with_retries(
     tables: Sequence[TableDifference],
     request: UndoRequest,
     result: UndoResult,
-    tracker: ProgressTracker,
+    source: RecoverySource,
+    folder: Path,
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
     """Repeat the transaction after contention or a failover. The marker shows if an unanswered commit succeeded."""
     unconfirmed, attempts, deadline = None, 0, None
@@ -157,7 +179,8 @@ async def _revert_with_retries(
             async with live.superuser_session(server, result.database) as session:
                 await _require_same_history(session, facts, footprint)
                 attempts, deadline = attempts + 1, None
-                done, samples = await revert(session, tables, request, result, tracker)
+                load_later = partial(load_later_writes, session, source, footprint, folder)
+                done, samples = await revert(session, tables, request, result, source.tracker, load_later)
                 if done.outcome == "AlreadyUndone" and unconfirmed:
                     return unconfirmed
                 if done.outcome == "Applied":
@@ -173,5 +196,5 @@ async def _revert_with_retries(
                     f"The undo did not finish: {why}. {state}. It is safe to run the command again.",
                     reason=Reason.TARGET_UNAVAILABLE,
                 ) from None
-            tracker.note = f"trying again: {why}"
+            source.tracker.note = f"trying again: {why}"
         await asyncio.sleep(1)

@@ -78,11 +78,13 @@ class _NoSnapshotError(Exception):
 
 
 @asynccontextmanager
-async def around_commit(source: RecoverySource, wal: ArchivedWal, footprint: Footprint) -> AsyncIterator[Snapshots]:
+async def around_commit(
+    source: RecoverySource, wal: ArchivedWal, footprint: Footprint, omitted: frozenset[str]
+) -> AsyncIterator[Snapshots]:
     ended_by = footprint.commit.lsn
     while True:
         plan = await in_thread(partial(_plan, source, wal, footprint, ended_by))
-        async with restored_files(source, plan) as place, AsyncExitStack() as sessions:
+        async with restored_files(source, plan, omitted) as place, AsyncExitStack() as sessions:
             fetcher = _WithholdingFetcher(source, plan, place)
             try:
                 async with fetcher.serving(place):

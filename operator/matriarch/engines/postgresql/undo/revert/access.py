@@ -17,7 +17,7 @@ _EXECUTE = """
         EXECUTE $1;
         GET DIAGNOSTICS count = ROW_COUNT;
         SET CONSTRAINTS ALL IMMEDIATE;
-    EXCEPTION WHEN transaction_rollback OR insufficient_resources OR object_not_in_prerequisite_state THEN
+    EXCEPTION WHEN lock_not_available OR deadlock_detected OR disk_full OR out_of_memory THEN
         RAISE;
     WHEN OTHERS OR assert_failure THEN
         GET STACKED DIAGNOSTICS failed_table = TABLE_NAME, failed_constraint = CONSTRAINT_NAME;
@@ -35,7 +35,7 @@ async def run_as_owner(session: Session, table: Relation, statement: str) -> int
     """
     await session.execute(f"""
         CREATE OR REPLACE FUNCTION pg_temp.as_owner(text, text, OUT count bigint) LANGUAGE plpgsql SECURITY DEFINER
-        SET search_path = pg_catalog, {table.schema}, public, pg_temp
+        SET search_path = {", ".join(("pg_catalog", *table.search_path, "pg_temp"))}
         AS $${_EXECUTE}$$;
         ALTER FUNCTION pg_temp.as_owner(text, text) OWNER TO {table.owner}
     """)

@@ -53,6 +53,9 @@ async def find_conflicts(
                 await check(leaf.relation, _taken_values(table, leaf.relation, index))
     for key in keys:
         child, parent = by_root.get(key.child.root), by_root.get(key.parent.root)
+        for planned, reader in ((child, key.parent), (parent, key.parent), (child, key.child), (parent, key.child)):
+            if planned and all(leaf.relation.owner != reader.owner for leaf in planned.leaves):
+                await session.execute(f"GRANT SELECT ON {planned.plan} TO {reader.owner}")
         if child:
             await check(key.parent, _missing_parents(key, child, parent, lock=lock))
         # The lock waits for transactions that are adding a child, and the next statement then sees that child.
@@ -154,7 +157,8 @@ def _missing_parents(key: ForeignKey, child: LiveTable, parent: LiveTable | None
         joins = f"""
             LEFT JOIN (SELECT id, target, true AS is_planned FROM {_gaining(parent, key.parent, key.parent_columns)} p
                        UNION ALL
-                       SELECT NULL, old, true FROM {parent.plan} WHERE edited && {parent.positions(key.parent_columns)}
+                       SELECT NULL, old, true FROM {parent.plan}
+                       WHERE edited && {parent.positions(key.parent_columns)} OR at IS NULL AND cardinality(edited) > 0
             ) own ON {_refers(key, "(own.target)", "(c.target)")}
             LEFT JOIN {_losing(parent, key.parent, key.parent_columns)} leaving
                 ON (leaving.live_rel, leaving.at) = (found.rel, found.at)"""

@@ -4,6 +4,7 @@
 old, new, live, target       the row before the transaction, after it, now, and after the undo
 old_rel, new_rel, live_rel   the table or partition of each, or NULL without such a row; the target's is old_rel
 at                           the live row's TID, which its lock or the preview's snapshot keeps valid
+new_at                       the TID at which the transaction left the row
 reverts, edited              the positions of the changed columns that can be reverted, and of those that cannot
 action                       insert, update, delete, or NULL
 """
@@ -25,6 +26,8 @@ class LiveLeaf:
     relation: Relation
     key: UniqueIndex
     indexes: list[UniqueIndex]
+    file_number: int  # at the commit
+    is_rewritten: bool  # since then
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,43 +63,53 @@ def identical(left: Iterable[str], right: Iterable[str]) -> str:
 
 async def load_difference(session: Session, table: TableDifference) -> None:
     name = f"undo_rows_{table.root.oid}"
-    await session.execute(f"""
-        CREATE TEMP TABLE {name} (id bigint, old_rel oid, new_rel oid, old text, new text);
-        GRANT SELECT ON {name} TO PUBLIC  -- No other session can read a temporary table.
-    """)
+    await session.execute(
+        f"CREATE TEMP TABLE {name} (id bigint, old_rel oid, new_rel oid, new_at tid, old text, new text)"
+    )
     await session.copy_to_table(name, source=table.file)
     if len(table.leaves) > 1:
         await session.execute(f"CREATE INDEX ON {name} (new_rel, old_rel)")
 
 
-async def open_table(session: Session, table: TableDifference, *, lock: bool) -> LiveTable:
+async def open_table(session: Session, table: TableDifference, lock_mode: str) -> LiveTable:
     """Lock the table against schema changes. Raises Refused (CannotUndo) if it has had one since the transaction."""
     leaves = []
     for leaf in table.leaves:
         relation = await catalog.read_relation(session, leaf.relation.oid, leaf.relation.name)
-        await session.execute(f"LOCK ONLY {relation.name} IN {'ROW EXCLUSIVE' if lock else 'ACCESS SHARE'} MODE")
+        await session.execute(f"LOCK ONLY {relation.name} IN {lock_mode} MODE")
         if relation.root != table.root.oid or relation != await catalog.read_relation(session, relation.oid):
             raise cannot_undo(f"{relation.name} has been attached, detached or replaced since the transaction.")
         indexes = await catalog.read_unique_indexes(session, relation.oid)
         key = next((index for index in indexes if index.is_key and set(index.expressions) == set(leaf.key)), None)
         if key is None:
             raise cannot_undo(f"The key of {relation.name} has changed since the transaction.")
-        leaves.append(LiveLeaf(relation, key, indexes))
+        file_number = await session.fetchval("SELECT pg_relation_filenode($1::oid)", relation.oid)
+        leaves.append(LiveLeaf(relation, key, indexes, leaf.file_number, file_number != leaf.file_number))
     root, columns = (
         await catalog.read_relation(session, table.root.oid),
         await catalog.read_columns(session, table.root.oid),
     )
-    if changed := sorted({column.name for column in set(columns) ^ set(table.columns)}):
-        raise cannot_undo(f"The schema of {root.name} has changed since the transaction, in {', '.join(changed)}.")
+    if changed := _changed_columns(table.columns, columns, is_rewritten=any(leaf.is_rewritten for leaf in leaves)):
+        raise cannot_undo(f"The schema of {root.name} has changed since the transaction. Check {', '.join(changed)}.")
     return LiveTable(root, columns, leaves)
 
 
+def _changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool) -> list[str]:
+    """Include columns whose type has kept its name while the old values have changed their meaning."""
+    return sorted({column.name for column in set(then) ^ set(now)}) or [
+        old.name
+        for old, new in zip(then, now, strict=True)
+        if not set(old.type_members) <= set(new.type_members)
+        or (is_rewritten and old.version not in (None, new.version))
+    ]
+
+
 async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
-    row = table.root.name
+    row, owners = table.root.name, ", ".join({leaf.relation.owner for leaf in table.leaves})
     await session.execute(f"""
         CREATE TABLE {table.plan} (id bigint, old_rel oid, new_rel oid, live_rel oid, at tid, action text,
-            reverts int[], edited int[], target {row}, live {row}, old {row}, new {row}) ON COMMIT DROP;
-        GRANT SELECT, INSERT ON {table.plan} TO PUBLIC
+            reverts int[], edited int[], target {row}, live {row}, old {row}, new {row}, new_at tid) ON COMMIT DROP;
+        GRANT SELECT, INSERT, UPDATE ON {table.plan}, pg_temp.undo_rows_{table.root.oid} TO {owners}
     """)
     if len(table.leaves) > 1:
         await session.execute(f"CREATE INDEX ON {table.plan} (old_rel); CREATE INDEX ON {table.plan} (live_rel)")
@@ -111,7 +124,7 @@ def _with_live_rows(table: LiveTable, leaf: LiveLeaf, condition: str, version: s
     """Return a FROM list with the changes `c`, and the live rows `l` that have the key of their `version`."""
     row, key = table.root.name, leaf.key.expressions
     return f"""
-        (SELECT id, old_rel, new_rel, old::{row}, new::{row} FROM pg_temp.undo_rows_{table.root.oid}
+        (SELECT id, old_rel, new_rel, new_at, old::{row}, new::{row} FROM pg_temp.undo_rows_{table.root.oid}
          WHERE {version}_rel = {leaf.relation.oid}::oid AND {condition} OFFSET 0) c
         LEFT JOIN LATERAL (
             SELECT t.tableoid AS rel, t.ctid AS at, ROW({", ".join(fields("t", table.names))})::{row} AS live
@@ -140,17 +153,20 @@ def _updated_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
         SELECT id, old_rel, new_rel, rel, at, CASE WHEN true = ANY (can_revert) THEN 'update' END,
                array_positions(can_revert, true), array_positions(can_revert, false),
                CASE WHEN at IS NULL THEN NULL WHEN record_image_eq(live, new) THEN old
-                    ELSE (SELECT ROW({target})::{table.root.name} FROM (SELECT {merged}) merged) END, live, old, new
+                    ELSE (SELECT ROW({target})::{table.root.name} FROM (SELECT {merged}) merged) END,
+               live, old, new, new_at
         FROM (SELECT c.*, l.*, ARRAY[{can_revert}] AS can_revert
               FROM {_with_live_rows(table, leaf, "old_rel IS NOT NULL", "new", locking)} OFFSET 0) s"""
 
 
 def _inserted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
+    """A missing row may have another key now. It is a conflict until the WAL shows that it was deleted."""
     same = ", ".join(_same(column, "l.live", "c.new") for column in table.columns)
     return f"""
         SELECT id, old_rel, new_rel, rel, at, CASE WHEN cardinality(edited) = 0 THEN 'delete' END,
-               NULL, edited, NULL, live, NULL, new
-        FROM (SELECT c.*, l.*, CASE WHEN l.at IS NOT NULL THEN array_positions(ARRAY[{same}], false) END AS edited
+               NULL, edited, NULL, live, NULL, new, new_at
+        FROM (SELECT c.*, l.*, CASE WHEN l.at IS NOT NULL THEN array_positions(ARRAY[{same}], false)
+                                    ELSE {table.positions(leaf.key.expressions)} END AS edited
               FROM {_with_live_rows(table, leaf, "old_rel IS NULL", "new", locking)} OFFSET 0) s"""
 
 

@@ -18,6 +18,10 @@ _SEQUENCES = """
     WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1 AND seqincrement > 0
       AND atttypid = ANY ('{int2,int4,int8}'::regtype[])
 """
+_UPDATE_TRIGGERS = """
+    SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
+    WHERE tgrelid = ANY ($1) AND tgenabled IN ('O', 'A') AND tgtype & 19 = 19  -- BEFORE UPDATE FOR EACH ROW
+"""
 
 
 async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> UndoResult:
@@ -30,19 +34,36 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
     conflicts = await session.fetch(f"""
         SELECT kind, subject, count(*) AS rows FROM {table.plan} JOIN undo_conflicts USING (id)
         GROUP BY 1, 2 ORDER BY 1, 2""")
-    warnings = [
-        f"The sequence {sequence} is behind the old values of {name}.{column}. Advance it with setval."
-        for column, sequence, last in await session.fetch(_SEQUENCES, table.root.oid)
-        if await session.fetchval(f"SELECT max((target).{column}) > {last} FROM {table.plan} WHERE action = 'insert'")
-    ]
     return replace(
         result,
         tables=(*result.tables, changes),
         reverted=result.reverted + reverted,
         unchanged=result.unchanged + unchanged,
         conflicts=(*result.conflicts, *(ConflictCount(table=name, **row) for row in conflicts)),
-        warnings=(*result.warnings, *warnings),
+        warnings=(*result.warnings, *await _warnings(session, table)),
     )
+
+
+async def _warnings(session: Session, table: LiveTable) -> list[str]:
+    name = table.root.name
+    warnings = [
+        f"The sequence {sequence} is behind the old values of {name}.{column}. Advance it with setval."
+        for column, sequence, last in await session.fetch(_SEQUENCES, table.root.oid)
+        if await session.fetchval(f"SELECT max((target).{column}) > {last} FROM {table.plan} WHERE action = 'insert'")
+    ]
+    if any(leaf.is_rewritten for leaf in table.leaves):
+        warnings.append(
+            f"{name} has been rewritten or truncated since. Its rows are matched only by key, and old values return "
+            "without any conversion."
+        )
+    triggers = await session.fetchval(_UPDATE_TRIGGERS, [leaf.relation.oid for leaf in table.leaves])
+    merged = f"SELECT count(action) FROM {table.plan} WHERE NOT record_image_eq(target, old)"
+    if triggers and (count := await session.fetchval(merged)):
+        warnings.append(
+            f"Rows of {name} that combine old values with later edits: {count}. Its triggers ({triggers}) do not "
+            "fire, so update these rows afterwards if a trigger derives one column from others."
+        )
+    return warnings
 
 
 async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int) -> tuple[RowSample, ...]:

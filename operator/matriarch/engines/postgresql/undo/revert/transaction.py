@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -12,10 +12,10 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.undo import RowSample, UndoResult
 from matriarch.engines.postgresql.server import Session
-from matriarch.engines.postgresql.undo.catalog import read_foreign_keys
+from matriarch.engines.postgresql.undo.catalog import ForeignKey, read_foreign_keys
 from matriarch.engines.postgresql.undo.difference import TableDifference
 from matriarch.engines.postgresql.undo.live import is_undone, undo_marker
-from matriarch.engines.postgresql.undo.revert import report
+from matriarch.engines.postgresql.undo.revert import identity, report
 from matriarch.engines.postgresql.undo.revert.access import CatalogOverrides, run_as_owner
 from matriarch.engines.postgresql.undo.revert.conflicts import find_conflicts
 from matriarch.engines.postgresql.undo.revert.plan import LiveTable, fields, fill_plan, load_difference, open_table
@@ -39,6 +39,7 @@ async def revert(
     request: UndoRequest,
     result: UndoResult,
     tracker: ProgressTracker,
+    load_later_writes: Callable[[], Awaitable[list[str]]],
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
     """Add the counts and the outcome to `result`. The caller must commit if that is `Applied`, and only then."""
     xid, lock = result.transaction, request.apply
@@ -49,34 +50,43 @@ async def revert(
         return replace(result, outcome="AlreadyUndone"), ()
     for changed in difference:
         await load_difference(session, changed)
-    await session.execute(f"""
-        BEGIN ISOLATION LEVEL {"READ COMMITTED" if lock else "REPEATABLE READ"};
-        SET LOCAL lock_timeout = '{LOCK_TIMEOUT}';
-        SET LOCAL idle_in_transaction_session_timeout = '60s';
-        SET LOCAL client_connection_check_interval = '1s'
-    """)
-    tables = [await open_table(session, changed, lock=lock) for changed in difference]
-    leaves = [leaf.relation.oid for table in tables for leaf in table.leaves]
-    keys, overrides = await read_foreign_keys(session, leaves), CatalogOverrides(session)
-    await overrides.lift_forced_row_security(leaves + [end.oid for key in keys for end in (key.child, key.parent)])
-    await session.execute("SET LOCAL enable_nestloop = off")  # A low estimate must not make a join quadratic.
-    for table in tables:
-        await fill_plan(session, table, lock=lock)
-        tracker.tables_done += 1
-    tracker.step("Checking")
-    await find_conflicts(session, tables, keys, lock=lock)
+    has_later_wal, exclusive = False, set[int]()
+    while True:  # Reading the WAL and locking a table must not begin while rows are locked.
+        tracker.step("Comparing", tables_total=len(difference))
+        tables, keys, overrides = await _begin(session, difference, exclusive, lock=lock)
+        for table in tables:
+            await fill_plan(session, table, lock=lock)
+            tracker.tables_done += 1
+        written_again = [table for table in tables if await identity.has_later_writes(session, table)]
+        if written_again and not has_later_wal:
+            await session.execute("ROLLBACK")
+            result, has_later_wal = replace(result, warnings=(*result.warnings, *await load_later_writes())), True
+            continue
+        tracker.step("Checking")
+        for table in written_again:
+            await identity.follow_rows(session, table)
+        await find_conflicts(session, tables, keys, lock=lock)
+        replaced = {table.root.oid: table.root.name for table in tables if await _mark_replacements(session, table)}
+        is_stopped = not request.skip_conflicts and await session.fetchval("SELECT EXISTS (TABLE undo_conflicts)")
+        if not request.apply or is_stopped or exclusive.issuperset(replaced):
+            break
+        await session.execute("ROLLBACK")
+        exclusive.update(replaced)
+    if replaced:
+        warning = f"Writes to {', '.join(replaced.values())} wait during the undo, which deletes and reinserts rows."
+        result = replace(result, warnings=(*result.warnings, warning))
     for table in tables:
         result = await report.add_counts(session, table, result)
     samples = await report.read_samples(session, tables, request.samples)
-    if not request.apply or (result.conflicts and not request.skip_conflicts):
+    if not request.apply or is_stopped:
         return replace(result, outcome="Conflicts" if request.apply else "Previewed"), samples
 
     tracker.step("Reverting", tables_total=len(tables))
     point = f"before-undo-{xid}-{datetime.now(UTC):%Y%m%d%H%M%S}"
     await session.execute("SELECT pg_create_restore_point($1)", point)
-    await overrides.suspend_triggers(leaves, f"matriarch undo {xid}")
+    await overrides.suspend_triggers(_leaves(tables), f"matriarch undo {xid}")
     for table in tables:
-        await _settle_actions(session, table)
+        await session.execute(f"DELETE FROM {table.plan} WHERE id IN (SELECT id FROM undo_conflicts WHERE skips_row)")
     await session.execute(
         "SET LOCAL enable_nestloop = on; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off"
     )
@@ -84,20 +94,47 @@ async def revert(
         await _write(session, table)
         tracker.tables_done += 1
     await overrides.restore()
-    await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(xid))
+    if result.reverted or not (result.conflicts or request.skip_tables):  # An undo that skipped all can be repeated.
+        await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(xid))
     return replace(result, outcome="Applied", restore_point=point), samples
 
 
-async def _settle_actions(session: Session, table: LiveTable) -> None:
-    """Drop the skipped rows, and mark those that must be deleted and inserted because no UPDATE can revert them."""
-    identities = table.positions(column.name for column in table.columns if column.is_always_identity)
+def _leaves(tables: Sequence[LiveTable]) -> list[int]:
+    return [leaf.relation.oid for table in tables for leaf in table.leaves]
+
+
+async def _begin(
+    session: Session, difference: Sequence[TableDifference], exclusive: Collection[int], *, lock: bool
+) -> tuple[list[LiveTable], list[ForeignKey], CatalogOverrides]:
     await session.execute(f"""
-        DELETE FROM {table.plan} WHERE id IN (SELECT id FROM undo_conflicts WHERE skips_row);
-        UPDATE {table.plan} SET action = 'replace'
-        WHERE action = 'update' AND (old_rel <> live_rel OR reverts && {identities});
-        UPDATE {table.plan} SET action = 'replace'
-        WHERE action = 'update' AND id IN (SELECT id FROM undo_obstacles WHERE must_follow)
+        BEGIN ISOLATION LEVEL {"READ COMMITTED" if lock else "REPEATABLE READ"};
+        SET LOCAL lock_timeout = '{LOCK_TIMEOUT}';
+        SET LOCAL idle_in_transaction_session_timeout = '60s';
+        SET LOCAL client_connection_check_interval = '1s'
     """)
+    mode = "ROW EXCLUSIVE" if lock else "ACCESS SHARE"
+    tables = [await open_table(session, t, "EXCLUSIVE" if t.root.oid in exclusive else mode) for t in difference]
+    keys, overrides = await read_foreign_keys(session, _leaves(tables)), CatalogOverrides(session)
+    related = {end.oid: end.name for key in keys for end in (key.child, key.parent)}
+    for name in related.values():  # ALTER TABLE must not change what is about to be overridden.
+        await session.execute(f"LOCK ONLY {name} IN ACCESS SHARE MODE")
+    await overrides.lift_forced_row_security([*_leaves(tables), *related])
+    await session.execute("SET LOCAL enable_nestloop = off")  # A low estimate must not make a join quadratic.
+    return tables, keys, overrides
+
+
+async def _mark_replacements(session: Session, table: LiveTable) -> bool:
+    """Mark the rows that must be deleted and inserted because no UPDATE can revert them, and return if there are any.
+
+    Their table needs an exclusive lock: a statement that waited for such a row would skip it as deleted.
+    """
+    identities = table.positions(column.name for column in table.columns if column.is_always_identity)
+    status: str = await session.execute(f"""
+        UPDATE {table.plan} SET action = 'replace' WHERE action = 'update' AND id IN (
+            SELECT id FROM {table.plan} WHERE old_rel <> live_rel OR reverts && {identities}
+            UNION SELECT id FROM undo_obstacles WHERE must_follow
+            EXCEPT SELECT id FROM undo_conflicts WHERE skips_row)""")
+    return status != "UPDATE 0"
 
 
 async def _write(session: Session, table: LiveTable) -> None:

@@ -1,0 +1,64 @@
+"""Later changes that make a key or a value mean something else than it did in the mistake."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.common.errors import Refused
+
+pytestmark = pytest.mark.timeout(240)
+
+LINES = """CREATE TABLE lines (id int PRIMARY KEY, product text, price int);
+           INSERT INTO lines SELECT g, 'p' || g, 10 * g FROM generate_series(1, 5) g"""
+
+
+def test_a_row_that_took_over_a_key_is_left_alone(site):
+    site.create(f"{LINES}; CREATE TABLE notes (id int PRIMARY KEY REFERENCES lines); INSERT INTO notes VALUES (1)")
+    xid = site.commit("UPDATE lines SET price = 0; INSERT INTO lines VALUES (6), (7), (8); DELETE FROM notes")
+    site.commit("SAVEPOINT s; DELETE FROM lines; ROLLBACK TO s; UPDATE lines SET product = 'edited' WHERE id IN (1, 4)")
+    site.commit("DELETE FROM lines WHERE id IN (1, 7, 8); INSERT INTO lines VALUES (8)")
+    site.sql("VACUUM lines")
+    site.commit("""INSERT INTO lines VALUES (1, 'gift', 0);
+                   UPDATE lines SET id = -id WHERE id IN (2, 3, 6); UPDATE lines SET id = id + 5 WHERE id < 0""")
+
+    result = site.undo(xid, skip_conflicts=True)
+
+    lines = ["(-1,,)", "(1,gift,0)", "(2,p3,0)", "(3,p2,0)", "(4,edited,40)", "(5,p5,50)", "(8,,)"]
+    assert site.rows() == {"lines": lines, "notes": []}
+    assert site.conflicts() == {"notes 1 ParentMissing", *(f"lines {n} Deleted" for n in (1, 2, 3, 6, 8))}
+    assert (result.reverted, result.unchanged, result.warnings) == (2, 1, ())
+
+
+def test_an_undo_that_skipped_everything_succeeds_after_the_later_mistake_is_undone(site):
+    site.create(LINES)
+    before = site.rows()
+    first, second = site.commit("UPDATE lines SET price = 0"), site.commit("SAVEPOINT s; DELETE FROM lines")
+    assert [site.undo(xid, skip_conflicts=True).reverted for xid in (first, second, first)] == [0, 5, 5]
+    assert site.rows() == before
+
+
+def test_a_trigger_whose_column_may_be_stale_is_named(site):
+    site.create("""
+        CREATE TABLE t (id int PRIMARY KEY, amount int, price int, total int); INSERT INTO t VALUES (1, 1, 5, 5);
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN NEW.total := NEW.amount * NEW.price; RETURN NEW; END';
+        CREATE TRIGGER multiply BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f()""")
+    xid = site.commit("UPDATE t SET price = 0")
+    site.commit("UPDATE t SET amount = 2")
+    assert "multiply" in " ".join(site.undo(xid, apply=False).warnings)
+
+
+def test_a_migration_that_keeps_the_type_names_is_refused(site):
+    site.create("""
+        CREATE TYPE rank AS ENUM ('admin'); CREATE TYPE mood AS ENUM ('ok');
+        CREATE TABLE t (id int PRIMARY KEY, ranks rank[], mood mood, price int);
+        INSERT INTO t VALUES (1, '{admin}', 'ok', 5);
+        ALTER TABLE t ADD fee int DEFAULT 1, ADD a int DEFAULT 1, ADD b int DEFAULT 1;
+        ALTER TABLE t ALTER b DROP DEFAULT""")
+    xid = site.commit("DELETE FROM t")
+    site.commit("""
+        ALTER TABLE t ALTER price TYPE int USING price * 100, ALTER fee TYPE int USING fee * 100;
+        ALTER TYPE rank RENAME VALUE 'admin' TO 'editor'; ALTER TYPE rank ADD VALUE 'admin';
+        ALTER TYPE mood ADD VALUE 'sad'""")
+    with pytest.raises(Refused, match=r" ranks, price, fee\."):
+        site.undo(xid)
