@@ -125,6 +125,7 @@ class RecoverResult:
     own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this cluster, so they keep their slot names
     architecture: str | None = field(default=None, metadata=LEFT_OUT)  # of the node that recovered the data
     backup_architecture: str | None = field(default=None, metadata=LEFT_OUT)
+    closed_by_import: str = field(default="", metadata=LEFT_OUT)  # the names of such databases
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

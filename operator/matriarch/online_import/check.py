@@ -8,6 +8,7 @@ from dataclasses import replace
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.load.extension_steps import preloaded
 from matriarch.engines.postgresql.logical.properties import create_sql, read_properties
 from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.online_import import description, guard
@@ -17,8 +18,10 @@ from matriarch.online_import.check_servers import read_replication_facts, replic
 from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options
 from matriarch.online_import.replication import OWNER_CANNOT_APPLY, link_name
 from matriarch.online_import.roles import read_roles, renamed_roles
+from matriarch.online_import.settings import check_server_settings
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State
+from matriarch.postgres.config.preload import AT_START
 
 OLDEST_SOURCE, OLDEST_TARGET = 13, 15
 
@@ -48,6 +51,7 @@ async def check(source: Side, target: Side, options: Options, state: State | Non
         findings += await _check_roles(source, target, options)
         findings += await _check_extensions(source, target)
         findings += await _check_locale(source, target)
+        findings += await check_server_settings(source, target)
         findings += await check_contents(source, tables, offline=options.offline)
         findings += await check_replication(source, target, options, state)
     return CheckReport(
@@ -101,6 +105,11 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
             found.append(Finding("obstacle", "NotOwner", message, f"Connect as {side.owner} or a member of it."))
     renamed, existing = await renamed_roles(source, target, options.owner), await read_roles(target)
     found += about(Finding("warning", "OwnerChanges", "The owner changes"), [f"{a} to {b}" for a, b in renamed.items()])
+    message = 'With the new owner, "$user" in the search path no longer finds these schemas'
+    found += about(
+        Finding("consent", "UserSchema", message, "Name them in ALTER DATABASE … SET search_path on the source."),
+        await names(source.session, "SELECT nspname FROM pg_namespace WHERE nspname = ANY ($1)", [*renamed]),
+    )
     roles = [role for role in (await read_roles(source)).values() if role.referenced and role.name not in renamed]
     fix = "Their functions and views would run as a superuser. Give the target database an ordinary owner instead."
     found += about(
@@ -129,7 +138,13 @@ async def _check_extensions(source: Side, target: Side) -> list[Finding]:
     schemas = {name: schema for name, _, schema in installed}
     needed = await source.session.fetch(_EXTENSIONS)
     fix = "Install them on the target, or drop them on the source."
+    unloaded = set(AT_START) - await preloaded(target.session) if target.superuser else ()
+    preload = "Add them to its shared_preload_libraries (in Kubernetes, to a Database's extensions)."
     return [
+        *about(
+            Finding("obstacle", "LibraryNotLoaded", "The target has not preloaded these extensions", preload),
+            [name for name, _, _ in needed if name in unloaded],
+        ),
         *about(
             Finding("obstacle", "MissingExtension", "The target cannot create these extensions", fix),
             [name for name, _, _ in needed if name not in versions],
@@ -182,6 +197,11 @@ async def check_replication(source: Side, target: Side, options: Options, state:
     if not options.rollback:
         back = [Finding("warning", NO_ROLLBACK, "It is switched off.")]
     found += [Finding("warning", NO_ROLLBACK, f"A rollback will not be possible. {f.message}", f.fix) for f in back]
+    for facts in (theirs,) if back else (ours, theirs):
+        if facts.logs_password:
+            message = f"pgaudit will write the other side's password to the {facts.name}'s log."
+            fix = "Set pgaudit.log to none for the import's login there, or change that password after `finish`."
+            found.append(Finding("consent", "PasswordLogged", message, fix))
     for facts in (ours,) if back else (ours, theirs):
         if not facts.wal_capped and options.max_retained_bytes is None:
             message = f"If replication stops, the import's slot can fill the {facts.name}'s disk with WAL."

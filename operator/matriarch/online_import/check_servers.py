@@ -22,7 +22,8 @@ _FACTS = """
         current_setting('max_logical_replication_workers')::int
             - (SELECT count(pid) FROM pg_stat_subscription WHERE NOT starts_with(subname, $1)) AS free_workers,
         current_setting('max_slot_wal_keep_size') <> '-1' AS wal_capped,
-        current_setting('synchronous_standby_names') LIKE '%*%' AS any_standby_counts
+        current_setting('synchronous_standby_names') LIKE '%*%' AS any_standby_counts,
+        NOT rolsuper AND coalesce(current_setting('pgaudit.log', true), '') ~* '(^|[ ,])(ddl|all)' AS logs_password
     FROM pg_roles WHERE rolname = current_user
 """
 
@@ -40,6 +41,7 @@ class ReplicationFacts:
     free_workers: int
     wal_capped: bool
     any_standby_counts: bool
+    logs_password: bool  # of a new subscription
 
 
 async def read_replication_facts(side: Side, conninfo: str | None, own_slot: str) -> ReplicationFacts:

@@ -39,7 +39,7 @@ from matriarch.online_import.replication import ReplicationLink, drop_slots, lin
 from matriarch.online_import.roles import renamed_roles
 from matriarch.online_import.side import DRIVER_ERRORS, Side, connect, explain
 from matriarch.online_import.state import ENDED, ImportRun, State, create_state, paired_state, read_state, write_state
-from matriarch.online_import.status import read_status
+from matriarch.online_import.status import abandoned_changes, read_status
 from matriarch.online_import.switch import settle, switch
 from matriarch.online_import.verify import compare_schemas, timeline, verify
 
@@ -211,6 +211,7 @@ class Importer:
             source_read_only=await source.has_setting("default_transaction_read_only=(on|t|y|1)"),
             renamed_roles=await renamed_roles(source, target, self._options.owner),
             created_roles=earlier.created_roles if earlier else [],
+            copied=earlier.copied if earlier else {},
         )
         if earlier:
             if earlier.schema_digest:
@@ -250,8 +251,10 @@ class Importer:
                 if errors or phase == Phase.FINISHED:
                     raise next(iter(errors.values()), _wrong_phase("finish", Phase.NOT_STARTED))
                 return ImportStatus(phase=Phase.NOT_STARTED)
+            warnings: tuple[str, ...] = ()
             if len(states) == 2 and state.phase not in ENDED:
-                await settle(self._run(sides["source"], sides["target"], state))
+                await settle(run := self._run(sides["source"], sides["target"], state))
+                warnings = await abandoned_changes(run)
             if (
                 "target" not in states
                 and phase == Phase.CANCELLED != state.phase
@@ -271,10 +274,11 @@ class Importer:
             ]
             if state.phase not in ENDED:
                 text = f"Replication ends for good. The {state.live} stays in use, and the other side stays closed."
+                text = " ".join((text, *warnings))
                 self._confirm(text if len(states) == 2 else f"Only the {next(iter(states))} was found. {text}")
                 state.phase = phase
             await clean_up([sides[name] for name in states], state, self._options.timeout)
-            return ImportStatus(phase=state.phase, writable=state.live, problems=tuple(problems))
+            return ImportStatus(phase=state.phase, writable=state.live, problems=tuple(problems), warnings=warnings)
 
     def _options_for(self, state: State | None) -> Options:
         return replace(self._options, offline=state.offline) if state and state.phase not in ENDED else self._options

@@ -1,11 +1,12 @@
 """Bring the application's roles, and the database's settings and grants, without the provider's privileges.
 
 A role that the target already has keeps its attributes and its password. Settings are applied for this database only.
+A repeated copy also withdraws what an earlier one brought and the source no longer has.
 """
 
 from __future__ import annotations
 
-import os
+import hashlib
 import re
 from dataclasses import dataclass
 
@@ -14,11 +15,11 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.engines.postgresql.databases import format_names
 from matriarch.engines.postgresql.logical.properties import read_properties
-from matriarch.online_import.catalog import USER_RELATION, USER_SCHEMAS, names, user_object
+from matriarch.online_import.catalog import USER_RELATION, USER_SCHEMAS, names, relations, user_object
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.online_import.side import Side, execute_secret
-from matriarch.online_import.state import ImportRun
-from matriarch.postgres.role_settings import assignment
+from matriarch.online_import.state import ImportRun, State
+from matriarch.postgres.role_settings import assignment, parameter_name
 from matriarch.postgres.scram import verifier
 from matriarch.postgres.sql import literal, quote
 
@@ -103,6 +104,8 @@ async def copy_roles(run: ImportRun) -> None:
         await execute_secret(target.session, statement)
         if role.owns and not target.superuser and role.name not in state.renamed_roles:
             await _try(run, f"GRANT {quote(role.name)} TO CURRENT_USER")
+    for name in sorted((existing.keys() - on_source.keys()).intersection(state.created_roles)):
+        await _try(run, f"ALTER ROLE {quote(name)} NOLOGIN")
     existing = await read_roles(target)
     if missing := sorted(roles.keys() - existing.keys() - state.renamed_roles.keys()):
         state.warnings.append(f"The target's login cannot create these roles: {format_names(missing)}.")
@@ -116,11 +119,30 @@ async def copy_roles(run: ImportRun) -> None:
     known = passwords.keys() | (await _stored_verifiers(target)).keys()
     state.roles_without_password = [r.name for r in created if r.login and not r.of_provider and r.name not in known]
     roles = {name: role for name, role in roles.items() if not role.of_provider}
+    await _compare_row_security(run, roles, existing)
     ordinary = {name: role for name, role in existing.items() if not role.superuser}
     await _copy_memberships(run, roles, ordinary)
     counterparts = {name: {name, state.renamed_roles.get(name, name)} & ordinary.keys() for name in roles}
     await _copy_database_grants(run, counterparts)
     await _copy_settings(run, counterparts)
+
+
+async def _compare_row_security(run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole]) -> None:
+    changed = [
+        other.name
+        for name, role in roles.items()
+        if (other := existing.get(run.state.renamed_roles.get(name, name)))
+        and (role.superuser or role.bypass_rls) != (other.superuser or other.bypass_rls)
+    ]
+    if changed and await relations(run.source.session, "relrowsecurity"):
+        run.state.warnings.append(f"These roles bypass row security on only one side: {format_names(changed)}.")
+
+
+def _withdrawn(state: State, kind: str, current: set[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Record what is copied now, and return what only the last copy had."""
+    earlier = {(role, item) for role, item in state.copied.get(kind, ())}
+    state.copied[kind] = sorted(map(list, current))
+    return sorted(earlier - current)
 
 
 def _attributes(role: ServerRole, password: str | None, *, superuser: bool) -> str:
@@ -141,16 +163,22 @@ async def _stored_verifiers(side: Side) -> dict[str, str]:
 
 
 async def _verifiers(run: ImportRun) -> dict[str, str]:
-    """Return the passwords to set. One that the target has by now may be the user's choice, and stays."""
+    """Return the passwords to set. One that the user has set on the target stays: it has another salt."""
     given = {run.source.login: run.source.server.password, **run.options.passwords}
     found = await _stored_verifiers(run.source)
-    found |= {name: verifier(password, os.urandom(16)) for name, password in given.items() if password}
-    return found | await _stored_verifiers(run.target)
+    for name, password in given.items():
+        if password:  # A pooler's clients need the same password to keep its verifier.
+            found[name] = verifier(password, hashlib.sha256(f"{run.state.id} {name}".encode()).digest()[:16])
+    salts = run.state.copied.setdefault("salts", [])
+    salts += [entry for name, value in found.items() if (entry := [name, value.split("$")[1]]) not in salts]
+    on_target = await _stored_verifiers(run.target)
+    return found | {name: value for name, value in on_target.items() if [name, value.split("$")[1]] not in salts}
 
 
 async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordinary: dict[str, ServerRole]) -> None:
     renamed = run.state.renamed_roles
     allowed = _SAFE_GROUPS | ({renamed.get(name, name) for name in roles} & ordinary.keys())
+    granted, earlier = set[tuple[str, str]](), run.state.copied.get("memberships", [])
     for name, role in roles.items():
         member = renamed.get(name, name)
         if member not in ordinary:
@@ -159,12 +187,13 @@ async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordina
             await _try(run, f"GRANT {quote(member)} TO {quote(name)}")
         present = {*ordinary[member].groups, *ordinary[member].settable_groups}
         groups = {renamed.get(group, group): group for group in (*role.groups, *role.settable_groups)}
+        granted |= {(member, group) for group in groups if [member, group] in earlier}
         for group in sorted(groups.keys() & allowed - present - {member}):
+            granted.add((member, group))
             options = f" WITH INHERIT {groups[group] in role.groups}, SET {groups[group] in role.settable_groups}"
             await _try(run, f"GRANT {quote(group)} TO {quote(member)}{options if run.source.major >= 16 else ''}")
-        if member in run.state.created_roles:
-            for group in sorted(present & allowed - groups.keys()):
-                await _try(run, f"REVOKE {quote(group)} FROM {quote(member)}")
+    for member, group in _withdrawn(run.state, "memberships", granted):
+        await _try(run, f"REVOKE {quote(group)} FROM {quote(member)}")
 
 
 async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
@@ -180,20 +209,30 @@ async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]
             grantees = [*map(quote, counterparts.get(grant.grantee, ()))] if grant.grantee else ["PUBLIC"]
             statements += [f"GRANT {grant.privilege} ON DATABASE {database} TO {grantee}" for grantee in grantees]
         await run.target.session.execute("; ".join(statements))
+        granted = {(role, g.privilege) for g in properties.grants for role in counterparts.get(g.grantee or "", ())}
+        for role, privilege in _withdrawn(run.state, "grants", granted):
+            await _try(run, f"REVOKE {quote(privilege.lower())} ON DATABASE {database} FROM {quote(role)}")
 
 
 async def _copy_settings(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
-    database = f"DATABASE {quote(run.target.database)}"
+    def subject(role: str) -> str:
+        return (f"ROLE {quote(role)} IN " if role else "") + f"DATABASE {quote(run.target.database)}"
+
     restricted = await names(run.target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
-    for role, item in await run.source.session.fetch(_SETTINGS):
-        name = item.partition("=")[0]
-        if role is None and name in ("default_transaction_read_only", ROUTE_SETTING):
+    copied = set()
+    for on_source, item in await run.source.session.fetch(_SETTINGS):
+        name, _, value = item.partition("=")
+        if on_source is None and name in ("default_transaction_read_only", ROUTE_SETTING):
             continue
-        for subject in [f"ROLE {quote(r)} IN {database}" for r in counterparts.get(role, ())] if role else [database]:
+        change = assignment(f"role={run.state.renamed_roles.get(value, value)}" if name == "role" else item)
+        for role in counterparts.get(on_source, ()) if on_source else [""]:
             if name in restricted:
-                run.state.warnings.append(f"Not copied, because it needs a superuser: {name} of {subject}.")
+                run.state.warnings.append(f"Not copied, because it needs a superuser: {name} of {subject(role)}.")
             else:  # The value may be a secret.
-                await _try(run, f"ALTER {subject} SET {assignment(item)}", f"{name} of {subject}")
+                await _try(run, f"ALTER {subject(role)} SET {change}", f"{name} of {subject(role)}")
+                copied.add((role, name))
+    for role, name in _withdrawn(run.state, "settings", copied):
+        await _try(run, f"ALTER {subject(role)} RESET {parameter_name(name)}")
 
 
 async def _try(run: ImportRun, statement: str, label: str = "") -> None:

@@ -18,11 +18,12 @@ from matriarch.engines.postgresql.logical.sql_statements import Statements
 from matriarch.engines.postgresql.server import Session
 from matriarch.engines.postgresql.subprocesses import Subprocess
 from matriarch.online_import import guard
-from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names
+from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names, user_object
 from matriarch.online_import.model import FAILED
+from matriarch.online_import.settings import owner_settings, session_defaults
 from matriarch.online_import.side import WORKER, Side
 from matriarch.online_import.state import ImportRun
-from matriarch.postgres.sql import quote
+from matriarch.postgres.sql import literal, quote
 
 Kind = Literal["index", "identity", "other"]
 
@@ -48,6 +49,13 @@ _ROLE_LIST = re.compile(
 _PUBLIC_GRANTS = """
     SELECT CASE WHEN grantee <> 0 THEN pg_get_userbyid(grantee) END, privilege_type
     FROM pg_namespace, aclexplode(coalesce(nspacl, acldefault('n', nspowner))) WHERE nspname = 'public'
+"""
+_REVOKE_ON_SCHEMAS = f"""
+    SELECT DISTINCT format('REVOKE ALL ON SCHEMA %I FROM %s CASCADE', nspname,
+                           coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
+    FROM pg_namespace n, aclexplode(nullif(nspacl, '{{}}'))
+    WHERE nspname = ANY ($1) AND grantee <> nspowner AND (nspname = 'public' OR {user_object("n")})
+      AND pg_get_userbyid(grantee) !~ '^matriarch_'
 """
 _DROP_OBJECTS = f"""
     SELECT format('DROP %s IF EXISTS %s CASCADE', CASE type WHEN 'statistics object' THEN 'statistics' ELSE type END,
@@ -129,6 +137,10 @@ async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after
     """Create the tables with their guards. The caller's transaction makes both visible at once."""
     session = run.target.session
     await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
+    # A schema that the target already has, such as one of an earlier copy, must not grant more than the source's.
+    schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {USER_SCHEMAS}")
+    for statement in await names(session, _REVOKE_ON_SCHEMAS, schemas):
+        await session.execute(statement)
     await _copy_public_schema(run)
     await session.execute("SELECT;" + "".join(definition.sql for definition in before_rows))
     await session.execute("SELECT;" + "".join(map(guard.trigger_sql, await guard.unguarded_tables(run.target))))
@@ -144,7 +156,7 @@ async def _copy_public_schema(run: ImportRun) -> None:
     if not grants:
         return
     roles = await names(session, "SELECT rolname FROM pg_roles")
-    await session.execute("CREATE SCHEMA IF NOT EXISTS public; REVOKE ALL ON SCHEMA public FROM PUBLIC")
+    await session.execute("CREATE SCHEMA IF NOT EXISTS public")
     for grantee, privilege in grants:
         role = run.state.renamed_roles.get(grantee, grantee)
         if role is None or role in roles:
@@ -169,11 +181,21 @@ async def run_pending(run: ImportRun, kind: Kind) -> None:
 
 async def refresh_views(run: ImportRun) -> None:
     """Refresh the follower's materialized views, which replication does not cover."""
-    if views := await materialized_views(run.live.session):
-        async with run.follower.worker(row_security="on", search_path="public") as session:
-            for view in views:
-                run.tracker.note = view
-                await session.execute(f"{ALLOW_VIEWS}; REFRESH MATERIALIZED VIEW {view}")
+    if not (views := await materialized_views(run.live.session)):
+        return
+    defaults = await session_defaults(run.follower)
+    async with run.follower.worker(row_security="on") as session:
+        for view in views:
+            run.tracker.note = view
+            settings = defaults | await owner_settings(run.follower, view)
+            changes = ", ".join(f"set_config({literal(n)}, {literal(value)}, true)" for n, value in settings.items())
+            await session.execute(f"{ALLOW_VIEWS}; SELECT {changes}; REFRESH MATERIALIZED VIEW {view}")
+            has_rows = f"SELECT EXISTS (SELECT FROM {view})"
+            if not await session.fetchval(has_rows) and await run.live.session.fetchval(has_rows):
+                run.state.warnings.append(
+                    f"The materialized view {view} is empty on the {run.follower.name}. If it depends on row security "
+                    "or a session's settings, refresh it from the application after the switch."
+                )
 
 
 async def empty_target(target: Side) -> None:

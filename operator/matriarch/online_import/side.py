@@ -177,9 +177,10 @@ async def execute_secret(session: Session, statement: str) -> None:
     async with session.transaction():
         await session.execute("CREATE TEMP TABLE secret (hex text)")
         await session.copy_to_table("secret", schema_name="pg_temp", source=data())
-        # The handler removes the error's context, which quotes the statement.
+        # pgaudit logs nested statements too. The handler removes the error's context, which quotes the statement.
         await session.execute("""
             DO $$ BEGIN
+                PERFORM set_config('pgaudit.log', 'none', true) WHERE current_setting('is_superuser')::bool;
                 EXECUTE (SELECT convert_from(decode(hex, 'hex'), 'UTF8') FROM pg_temp.secret);
             EXCEPTION WHEN OTHERS OR query_canceled THEN
                 RAISE USING MESSAGE = SQLERRM, ERRCODE = SQLSTATE;

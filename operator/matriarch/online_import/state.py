@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field
 
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.online_import import guard
+from matriarch.online_import import guard, reopen
 from matriarch.online_import.model import WRONG_PHASE, Options, Phase, Router, SideName
 from matriarch.online_import.side import Side
 
@@ -26,6 +26,7 @@ _CREATE = f"""
     CREATE TABLE matriarch_import.tables (name text PRIMARY KEY, size bigint, rows bigint, copied boolean);
     CREATE TABLE matriarch_import.pending (position int PRIMARY KEY, kind text, statement text);
     {guard.CREATE};
+    {reopen.CREATE};
     GRANT USAGE ON SCHEMA matriarch_import TO PUBLIC;
     GRANT SELECT ON ALL TABLES IN SCHEMA matriarch_import TO PUBLIC;
     GRANT SELECT ON matriarch_import.closed TO PUBLIC
@@ -45,6 +46,8 @@ class State:
     source_read_only: bool = False  # The source had default_transaction_read_only before the import.
     renamed_roles: dict[str, str] = field(default_factory=dict)
     created_roles: list[str] = field(default_factory=list)
+    # By kind, the roles with the memberships, grants, settings and password salts that the import has given them.
+    copied: dict[str, list[list[str]]] = field(default_factory=dict)
     roles_without_password: list[str] = field(default_factory=list)
     replica_identities: dict[str, str] = field(default_factory=dict)  # pg_class.relreplident before the import
     schema_digest: str | None = None  # of the source's schema, once the target has its tables

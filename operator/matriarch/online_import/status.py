@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 
+from matriarch.engines.postgresql.databases import format_names
 from matriarch.online_import import guard
-from matriarch.online_import.model import SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress
+from matriarch.online_import.catalog import COLUMNS, USER_RELATION, names
+from matriarch.online_import.model import DIFFERS, SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress
 from matriarch.online_import.replication import link_name, slot_lost, slot_usage
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ENDED, ImportRun
@@ -18,6 +20,13 @@ _TABLES = """
             WHERE relid = to_regclass(name) AND datname = current_database())
     FROM matriarch_import.tables ORDER BY 1
 """
+_ROW_TABLES = f"pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' AND {USER_RELATION}"
+_COLUMN_NAMES = f"SELECT nspname || '.' || relname, array(SELECT attname::text FROM {COLUMNS}) FROM {_ROW_TABLES}"
+_UNPUBLISHED = f"""
+    SELECT nspname || '.' || relname FROM {_ROW_TABLES} AND c.oid NOT IN (
+        SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1) ORDER BY 1
+"""
+_SETTLED = (Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER, Phase.ROLLED_BACK)
 
 
 async def read_status(run: ImportRun) -> ImportStatus:
@@ -26,6 +35,12 @@ async def read_status(run: ImportRun) -> ImportStatus:
     slot = await slot_usage(run.live, link_name(state, state.live))
     tables = () if state.phase in ENDED else await _table_progress(run.target)
     should_replicate = state.phase == Phase.FOLLOWING or (state.phase == Phase.CUT_OVER and state.rollback)
+    if writable and state.phase in _SETTLED and not await guard.is_closed(run.follower):
+        message = f"The {run.follower.name} accepts writes too, and they do not reach the {state.live}."
+        problems.append(Finding("obstacle", "BothSidesOpen", message, "Stop its clients."))
+    if should_replicate and slot:
+        problems += await _changed_tables(run)
+    can_return = state.live == "source" or not problems
     if should_replicate and slot is None:
         problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
     elif should_replicate and slot and not slot.active:
@@ -47,13 +62,41 @@ async def read_status(run: ImportRun) -> ImportStatus:
         replicating=bool(slot and slot.active),
         lag_bytes=max(slot.lag_bytes, 0) if slot else None,
         retained_bytes=slot.retained_bytes if slot else None,
-        rollback_available=state.rollback and slot is not None,
+        rollback_available=state.rollback and slot is not None and can_return,
         verified_at=state.verified_at,
         pause_seconds=state.pause_seconds,
         roles_without_password=tuple(state.roles_without_password),
         problems=tuple(problems),
         warnings=tuple(state.warnings),
     )
+
+
+async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
+    """Warn about what a misdirected migration may have created. The guard does not stop DDL."""
+    found = _only_in(await _columns(run.follower), await _columns(run.live))
+    return (f"Only the closed {run.follower.name} has {format_names(found)}.",) if found else ()
+
+
+async def _changed_tables(run: ImportRun) -> list[Finding]:
+    """Notice a migration by the names of tables and columns. Comparing the whole schema would wait for locks."""
+    if added := await names(run.live.session, _UNPUBLISHED, link_name(run.state, run.state.live)):
+        fix = "Run `start` to copy again." if run.state.live == "source" else "They prevent a rollback."
+        return [Finding("obstacle", DIFFERS, f"New tables are not replicated: {format_names(added)}.", fix)]
+    source, target = await _columns(run.source), await _columns(run.target)
+    return [
+        Finding("obstacle", DIFFERS, f"Only the {name} has {format_names(found)}.", "Make the change on both sides.")
+        for name, found in (("source", _only_in(source, target)), ("target", _only_in(target, source)))
+        if found
+    ]
+
+
+async def _columns(side: Side) -> dict[str, set[str]]:
+    return {table: set(columns) for table, columns in await side.session.fetch(_COLUMN_NAMES)}
+
+
+def _only_in(one: dict[str, set[str]], other: dict[str, set[str]]) -> list[str]:
+    columns = [f"{table}.{column}" for table in one.keys() & other.keys() for column in one[table] - other[table]]
+    return sorted([*one.keys() - other.keys(), *columns])
 
 
 async def _table_progress(target: Side) -> tuple[TableProgress, ...]:

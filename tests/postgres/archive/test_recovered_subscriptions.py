@@ -107,3 +107,16 @@ def test_in_place_a_person_decides_whether_the_publisher_s_next_changes_fit(
     (said,) = result.warnings
     assert "shop.s" in said
     assert "not sent again" in said
+
+
+def test_a_database_that_an_import_closed_is_reported(place: Path) -> None:
+    server, store = Postgres(place / "p").create(), StoreSpec(local=LocalStore(path=str(place / "store")))
+    try:
+        server.sql("CREATE DATABASE shop", "ALTER DATABASE shop SET matriarch.import_closed = 'on'")
+        (place / "store").mkdir()
+        physical_backup(open_store(store), server)
+    finally:
+        server.stop()
+    (warning,) = recovered(store, place)[0].warnings
+    assert "shop" in warning
+    assert "matriarch_import.reopen()" in warning

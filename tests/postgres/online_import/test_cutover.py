@@ -121,5 +121,5 @@ async def test_a_promised_rollback_is_not_dropped_silently(pair):
     assert await refusal(pair.importer().rollback()) == NO_ROLLBACK
     await pair.command("finish", "--yes")
     assert await pair.writable() == ["target"]
-    await pair.source.execute("DROP SCHEMA matriarch_import CASCADE")  # as the manual describes
+    await pair.source.execute("CALL matriarch_import.reopen()")
     assert await pair.source.is_writable()

@@ -26,7 +26,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.engines.postgresql import databases, subscriptions
+from matriarch.engines.postgresql import databases, interrupted_import, subscriptions
 from matriarch.engines.postgresql.amcheck import amcheck
 from matriarch.engines.postgresql.dump import directory_objects
 from matriarch.engines.postgresql.load import (
@@ -118,6 +118,7 @@ async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreRe
         for d in wanted
         if d.omitted_schemas
     ]
+    request.tracker.warnings += interrupted_import.warnings(interrupted_import.in_backup(wanted))
     server, facts = await _target_server(request.servers)
     await _check_target(facts, opened)
     if not facts.superuser:

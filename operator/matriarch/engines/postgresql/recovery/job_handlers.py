@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from matriarch.common.architecture import restore_warnings
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql import subscriptions
+from matriarch.engines.postgresql import interrupted_import, subscriptions
 from matriarch.engines.postgresql.recovery.plan import await_archived, plan_recovery
 from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, describe_recovery, recover
 from matriarch.jobs.backup_result import describe
@@ -37,6 +37,7 @@ async def run_recovery(job: Job, task: RecoverTask) -> Result:
         recover=done,
         warnings=(
             *restore_warnings(done.backup_architecture),
+            *interrupted_import.warnings(done.closed_by_import),
             *subscriptions.warnings(done.subscriptions, own=done.own),
         ),
     )

@@ -30,7 +30,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql import subscriptions
+from matriarch.engines.postgresql import interrupted_import, subscriptions
 from matriarch.engines.postgresql.subprocesses import data_major, find_tool
 from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.engines.postgresql.wal_archive.report import ArchiveReason
@@ -68,6 +68,7 @@ class Replayed:
     last_commit: datetime | None
     line: tuple[Switch, ...]
     subscriptions: str = ""
+    closed_by_import: str = ""  # the names of such databases
 
 
 class NotReached(Refused):
@@ -151,8 +152,8 @@ async def _replay(
             if (at := await asyncio.to_thread(_replaying, pgdata)) is not None:
                 tracker.bytes_done = max(tracker.bytes_done, min(at - begin, tracker.bytes_total or at))
             await asyncio.sleep(_LOOK)
-        last, disabled = await _disable_subscriptions(run, own)
-        replayed = replace(_end(pgdata, last), subscriptions=disabled)
+        last, disabled, closed = await _disable_subscriptions(run, own)
+        replayed = replace(_end(pgdata, last), subscriptions=disabled, closed_by_import=closed)
         tracker.step("Finishing")
         process.send_signal(signal.SIGINT)
         async with asyncio.timeout(_STOP):
@@ -246,8 +247,8 @@ def _replaying(pgdata: Path) -> int | None:
     return None
 
 
-async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None, str]:
-    """Disable all subscriptions. Return the time of the last replayed commit and the list of those subscriptions."""
+async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None, str, str]:
+    """Disable all subscriptions. Return the time of the last commit, their names, and those of closed databases."""
     try:
         async with asyncio.timeout(_READY):
             session = await asyncpg.connect(
@@ -257,6 +258,7 @@ async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None,
             try:
                 found = await session.fetchval("SELECT pg_catalog.pg_last_xact_replay_timestamp()")
                 disabled = subscriptions.format_subscriptions(await subscriptions.disable(session, own=own))
+                closed = await session.fetchval(interrupted_import.CLOSED_DATABASES)
             finally:
                 await session.close(timeout=5)
     except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, TimeoutError) as error:
@@ -264,7 +266,7 @@ async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None,
             f"Cannot query the recovered server: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
         ) from None
     assert found is None or isinstance(found, datetime)
-    return found, disabled
+    return found, disabled, closed
 
 
 def _end(pgdata: Path, last: datetime | None) -> Replayed:

@@ -300,6 +300,7 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
         wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
         reused=request.tracker.reused,
         subscriptions=replayed.subscriptions,
+        closed_by_import=replayed.closed_by_import,
         own=_is_own(request, way),
         architecture=node_architecture(),
         backup_architecture=way.opened.manifest.architecture,
