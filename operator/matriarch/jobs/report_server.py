@@ -27,7 +27,9 @@ async def report_server(token_sha256: str, port: int) -> AsyncIterator[Callable[
             if hmac.compare_digest(hashlib.sha256(token.strip()).hexdigest(), token_sha256):
                 await ready.wait()
                 writer.write(bytes(report))
-                if len(report) > 0 and await asyncio.wait_for(reader.readline(), PICKUP_TIMEOUT):
+                if not report:
+                    return
+                if await asyncio.wait_for(reader.readline(), PICKUP_TIMEOUT):
                     delivered.set()
 
     async def deliver(line: str) -> None:
