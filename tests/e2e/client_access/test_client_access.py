@@ -79,10 +79,7 @@ def test_own_certificate_rules_and_locale_with_backups_and_a_failover(
     assert isinstance(rejected, asyncpg.InvalidAuthorizationSpecificationError)
     assert isinstance(query(cluster, "pooler-rw", "SELECT 1", ca=ca.certificate, database="postgres"), Exception)
 
-    uids = {
-        pod["metadata"]["name"]: pod["metadata"]["uid"]
-        for pod in kubectl.list("pod", namespace, "matriarch.dev/cluster")
-    }
+    uids = {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in kubectl.list("pod", namespace)}
     pods = [e["targetRef"] for s in kubectl.list("endpointslice", namespace) for e in s["endpoints"] or ()]
     assert len(pods) >= 6
     assert all((pod["namespace"], pod["uid"]) == (namespace, uids[pod["name"]]) for pod in pods)
