@@ -68,6 +68,8 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
                              SELECT pg_logical_emit_message(true, '', repeat('x', 40000000));
                              DELETE FROM t WHERE id <= 20""")
         assert [(each.id, each.rows) for each in site.transactions(since)] == [(xid, 20)]
+        edited = site.commit("UPDATE t SET b = 1 WHERE id = 50")
+        site.switch_wal()
         site.commit("UPDATE t SET a = 1")
         lost = site.switch_wal()
         site.postgres.sql("CHECKPOINT")
@@ -83,6 +85,7 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
         assert refusal.value.reason == "TargetTooEarly"
         with pytest.raises(Refused, match="another cluster"):
             in_loop(run.list_transactions(shared_site.postgres.server(), site.source, since))
+        assert site.undo(edited).outcome == "Conflicts"  # The gap hides whether another row has taken the key.
         result = site.undo(xid - (3 << 32))
         assert (result.transaction, result.reverted) == (xid, 20)
 

@@ -62,3 +62,27 @@ def test_a_migration_that_keeps_the_type_names_is_refused(site):
         ALTER TYPE mood ADD VALUE 'sad'""")
     with pytest.raises(Refused, match=r" ranks, price, fee\."):
         site.undo(xid)
+
+
+def test_an_edited_row_that_cannot_be_followed_through_a_rewrite_is_a_conflict(site):
+    site.create(LINES)
+    xid = site.commit("UPDATE lines SET price = 0")
+    site.sql("VACUUM FULL lines")
+    site.commit("DELETE FROM lines WHERE id = 1; INSERT INTO lines VALUES (1, 'gift', 0)")
+
+    site.undo(xid, skip_conflicts=True)
+
+    assert site.rows() == {"lines": ["(1,gift,0)", "(2,p2,20)", "(3,p3,30)", "(4,p4,40)", "(5,p5,50)"]}
+    assert site.conflicts() == {"lines 1 Edited"}
+
+
+def test_a_database_that_has_become_read_only_is_refused(site):
+    site.create(LINES)
+    xid = site.commit("DELETE FROM lines")
+    site.postgres.sql("ALTER DATABASE app SET default_transaction_read_only = on")
+    try:
+        with pytest.raises(Refused, match="default_transaction_read_only"):
+            site.undo(xid)
+    finally:
+        site.postgres.sql("ALTER DATABASE app RESET default_transaction_read_only")
+    assert site.rows() == {"lines": []}

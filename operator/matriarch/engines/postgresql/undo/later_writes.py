@@ -22,8 +22,8 @@ _TABLES = """
 """
 
 
-async def load_later_writes(session: Session, source: RecoverySource, footprint: Footprint, folder: Path) -> list[str]:
-    """Fill two temporary tables, and return warnings.
+async def load_later_writes(session: Session, source: RecoverySource, footprint: Footprint, folder: Path) -> str:
+    """Fill two temporary tables. Return the name of the first missing WAL segment, or "" if there is no gap.
 
     `undo_later` has the writes in WAL order, including aborted ones. `undo_reversals` has the transactions and
     subtransactions that are undos or have been undone, whose deleted rows may be back.
@@ -38,9 +38,8 @@ async def load_later_writes(session: Session, source: RecoverySource, footprint:
         for name in ("undo_later", "undo_reversals"):
             await session.copy_to_table(name, source=Path(own, name))
     await session.execute("CREATE INDEX ON undo_later (file, old, n)")
-    if (missing := wal.first_missing(footprint.commit.lsn // SEGMENT_SIZE)) <= newest:
-        return [f"The archive lacks {wal.name(missing)}, so a row that has taken another's key since is not detected."]
-    return []
+    missing = wal.first_missing(footprint.commit.lsn // SEGMENT_SIZE)
+    return wal.name(missing) if missing <= newest else ""
 
 
 def _write_files(wal: ArchivedWal, footprint: Footprint, reversals: set[int], folder: Path) -> None:

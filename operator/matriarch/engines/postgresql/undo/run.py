@@ -52,6 +52,7 @@ _CONTENTION = (
     asyncpg.UniqueViolationError,  # A value was taken after the check. The next attempt reports the conflict.
     asyncpg.ExclusionViolationError,
 )
+_IS_READ_ONLY = "SELECT reset_val = 'on' FROM pg_settings WHERE name = 'default_transaction_read_only'"
 _IS_MEMBER = """
     SELECT to_regnamespace('matriarch_fdw') IS NOT NULL OR EXISTS (
         SELECT FROM pg_extension
@@ -145,6 +146,12 @@ async def _require_database(server: Server, facts: live.LiveFacts, footprint: Fo
             raise Refused(
                 f"{database} is part of a multi-primary or sharded cluster, and one member's WAL does not show a whole "
                 "transaction. Restore the cluster under a new name, and copy the rows from there.",
+                reason=Reason.CANNOT_UNDO,
+            )
+        if await session.fetchval(_IS_READ_ONLY):
+            raise Refused(
+                f"{database} has default_transaction_read_only on, as after a full volume or an import. Undo writes "
+                "temporary tables even for a preview, so make the database writable first.",
                 reason=Reason.CANNOT_UNDO,
             )
     return database

@@ -20,10 +20,15 @@ async def has_later_writes(session: Session, table: LiveTable) -> bool:
     return bool(await session.fetchval(f"SELECT EXISTS (SELECT FROM {table.plan} WHERE {_WRITTEN_AGAIN})"))
 
 
-async def follow_rows(session: Session, table: LiveTable) -> None:
+async def follow_rows(session: Session, table: LiveTable, *, has_gap: bool) -> None:
     """Make it a conflict if another row has the key, and no conflict if a missing inserted row was deleted."""
     for leaf in table.leaves:
         await run_as_owner(session, leaf.relation, _correction(table, leaf))
+        if has_gap or leaf.is_rewritten:  # An edited row cannot be told from one that has taken its key.
+            unproven = f"""
+                UPDATE {table.plan} SET action = NULL, reverts = NULL, edited = reverts || edited
+                WHERE new_rel = {leaf.relation.oid}::oid AND action = 'update' AND NOT record_image_eq(live, new)"""
+            await run_as_owner(session, leaf.relation, unproven)
 
 
 def _correction(table: LiveTable, leaf: LiveLeaf) -> str:

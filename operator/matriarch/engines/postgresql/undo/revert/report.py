@@ -53,8 +53,8 @@ async def _warnings(session: Session, table: LiveTable) -> list[str]:
     ]
     if any(leaf.is_rewritten for leaf in table.leaves):
         warnings.append(
-            f"{name} has been rewritten or truncated since. Its rows are matched only by key, and old values return "
-            "without any conversion."
+            f"{name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, and "
+            "old values return without any conversion."
         )
     triggers = await session.fetchval(_UPDATE_TRIGGERS, [leaf.relation.oid for leaf in table.leaves])
     merged = f"SELECT count(action) FROM {table.plan} WHERE NOT record_image_eq(target, old)"

@@ -39,7 +39,7 @@ async def revert(
     request: UndoRequest,
     result: UndoResult,
     tracker: ProgressTracker,
-    load_later_writes: Callable[[], Awaitable[list[str]]],
+    load_later_writes: Callable[[], Awaitable[str]],
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
     """Add the counts and the outcome to `result`. The caller must commit if that is `Applied`, and only then."""
     xid, lock = result.transaction, request.apply
@@ -50,7 +50,7 @@ async def revert(
         return replace(result, outcome="AlreadyUndone"), ()
     for changed in difference:
         await load_difference(session, changed)
-    has_later_wal, exclusive = False, set[int]()
+    has_later_wal, missing_wal, exclusive = False, "", set[int]()
     while True:  # Reading the WAL and locking a table must not begin while rows are locked.
         tracker.step("Comparing", tables_total=len(difference))
         tables, keys, overrides = await _begin(session, difference, exclusive, lock=lock)
@@ -60,11 +60,11 @@ async def revert(
         written_again = [table for table in tables if await identity.has_later_writes(session, table)]
         if written_again and not has_later_wal:
             await session.execute("ROLLBACK")
-            result, has_later_wal = replace(result, warnings=(*result.warnings, *await load_later_writes())), True
+            missing_wal, has_later_wal = await load_later_writes(), True
             continue
         tracker.step("Checking")
         for table in written_again:
-            await identity.follow_rows(session, table)
+            await identity.follow_rows(session, table, has_gap=bool(missing_wal))
         await find_conflicts(session, tables, keys, lock=lock)
         replaced = {table.root.oid: table.root.name for table in tables if await _mark_replacements(session, table)}
         is_stopped = not request.skip_conflicts and await session.fetchval("SELECT EXISTS (TABLE undo_conflicts)")
@@ -72,6 +72,9 @@ async def revert(
             break
         await session.execute("ROLLBACK")
         exclusive.update(replaced)
+    if missing_wal:
+        warning = f"The archive lacks {missing_wal}, so a later edit of any column makes a row a conflict."
+        result = replace(result, warnings=(*result.warnings, warning))
     if replaced:
         warning = f"Writes to {', '.join(replaced.values())} wait during the undo, which deletes and reinserts rows."
         result = replace(result, warnings=(*result.warnings, warning))
