@@ -19,7 +19,7 @@ from tests.postgres.undo.archived_site import Site
 
 pytestmark = pytest.mark.timeout(300)
 
-NUMBERS = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t SELECT generate_series(1, 100), 0"
+NUMBERS = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t SELECT generate_series(1, 100), 0"
 
 
 def promote(site, standby=None):

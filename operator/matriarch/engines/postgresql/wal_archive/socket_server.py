@@ -42,14 +42,12 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
     fresh.unlink(missing_ok=True)
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError):
+        with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError), contextlib.closing(writer):
             line = (await reader.readline()).decode("ascii", "replace").strip()
             answer = " ".join((await _answer(line, archiver, fetcher)).split("\n"))
             whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
             writer.write((answer.encode() if whole else answer.encode()[:4000]) + b"\n")
             await writer.drain()
-        with contextlib.suppress(OSError):
-            writer.close()
 
     server = await asyncio.start_unix_server(handle, str(fresh), limit=_LINE, backlog=32)
     fresh.chmod(0o600)
