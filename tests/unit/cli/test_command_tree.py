@@ -38,6 +38,7 @@ WAITING = {
     "backup": "orders",
     "connect": "orders --port 0",
     "drill": "nightly",
+    **{f"import {action}": "orders" for action in COMMANDS["import"].commands},
     "maintain": "orders",
     "promote": "orders orders-2",
     "psql": "orders",

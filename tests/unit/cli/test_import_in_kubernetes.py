@@ -1,11 +1,15 @@
 """The options and the text output of `matriarch import ACTION NAME`."""
 
+import asyncio
+from unittest.mock import AsyncMock
+
 import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.kubernetes import kubeconfig, online_import
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
+from matriarch.common.errors import Unavailable
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 
@@ -21,7 +25,7 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
         assert "hunter2" not in result.output
         return result.exit_code
 
-    for option in (("--to", URL), ("--to-peer", URL), ("--from-peer", URL), ("--timeout", "5")):
+    for option in (("--to", URL), ("--to-peer", URL), ("--from-peer", URL)):
         assert exit_code(*option) == Exit.USAGE
     assert exit_code("--offline", "--no-rollback", "--context", "east", "--kubeconfig", str(file)) == Exit.OK
     ((arguments, choice),) = calls
@@ -38,3 +42,12 @@ def test_the_status_shows_progress_and_findings_without_control_characters():
     }
     text = online_import.render({"metadata": {"name": "shop"}, "status": status}, "status")
     assert [part in text for part in ("orders: 40%", "3.0 MiB", "OwnerChanges", "\x1b")] == [True, True, True, False]
+
+
+def test_the_wait_ends_at_the_timeout(monkeypatch):
+    stuck, kube = {"metadata": {"name": "orders"}}, AsyncMock()
+    kube.list.return_value, kube.get.return_value = [stuck], stuck
+    monkeypatch.setattr(online_import, "call", lambda work, *_, **__: asyncio.run(work(kube, "shop")))
+    with pytest.raises(Unavailable, match="timed out"):
+        CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
+    kube.delete.assert_not_called()

@@ -29,7 +29,6 @@ _ACTIONS = {
 _URLS_ONLY = {
     "from_peer": "--from-peer requires --to. In Kubernetes, the cluster connects to the URL of --from.",
     "to_peer": "--to-peer requires --to. In Kubernetes, the Import resource has the address of the cluster.",
-    "timeout": "--timeout requires --to. In Kubernetes, the Import keeps trying.",
 }
 
 
@@ -51,11 +50,15 @@ def run_action(
     ] = False,
     no_rollback: Annotated[bool, typer.Option("--no-rollback", help="Cut over without replicating back.")] = False,
     timeout: Annotated[
-        float,
+        float | None,
         typer.Option(
-            "--timeout", min=1, max=86400, help="Seconds to wait for open transactions or stalled replication."
+            "--timeout",
+            min=1,
+            max=86400,
+            help="Seconds to wait for open transactions or stalled replication; 60 by default. With NAME, "
+            "for the result; by default, as long as the Import makes progress.",
         ),
-    ] = 60.0,
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     namespace: Namespace = None,
     output: Json = "text",
@@ -71,7 +74,7 @@ def run_action(
         arguments = ImportArguments(
             action=action, name=name, source=source, yes=yes, offline=offline, rollback=not no_rollback
         )
-        run(arguments, namespace, as_json=as_json)
+        run(arguments, namespace, as_json=as_json, timeout=timeout)
         return
     if name is not None or source is None or to is None:
         usage("Pass --from URL and --to URL, or the NAME of a cluster in place of --to.")
@@ -85,7 +88,7 @@ def run_action(
         rollback=not no_rollback,
         source_conninfo=online_import.peer_conninfo(from_peer),
         target_conninfo=online_import.peer_conninfo(to_peer),
-        timeout=timeout,
+        timeout=timeout or 60.0,
     )
     online_import.run(action, source, to, options, yes=yes, as_json=as_json)
 

@@ -45,13 +45,20 @@ class ImportArguments:
     rollback: bool = True
 
 
-def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool) -> None:
+def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, timeout: float | None = None) -> None:
     action = arguments.action
     found = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
     if found is not None and action in _QUESTIONS:
         closing = _status(found).get("closing", "") if action in ("cutover", "rollback") else ""
         terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
-    result = call(lambda kube, here: _execute(kube, here, arguments, found), namespace)
+
+    async def execute(kube: Kube, here: str) -> Object:
+        try:
+            return await asyncio.wait_for(_execute(kube, here, arguments, found), timeout)
+        except TimeoutError:
+            raise Unavailable(f"`{action}` timed out, and may still complete. See `{kubectl()} get imports`.") from None
+
+    result = call(execute, namespace)
     if as_json:
         terminal.show_json(result)
     else:
