@@ -14,6 +14,7 @@ from dev import gcs as gcs_server
 from dev import s3 as s3_server
 from dev.rootfs import Rootfs
 from matriarch.engines.postgresql.dump import large_tables
+from matriarch.postgres.sql import quote
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make_backup
 
@@ -70,7 +71,7 @@ def target(target_server: Postgres) -> Postgres:
         if name != "postgres":
             target_server.sql('DROP DATABASE "{}" WITH (FORCE)'.format(name.replace('"', '""')))
     for (name,) in target_server.sql("SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' AND rolname <> 'postgres'"):
-        target_server.sql(f'DROP OWNED BY "{name}"', f'DROP ROLE "{name}"')
+        target_server.sql(f"DROP OWNED BY {quote(name)}", f"DROP ROLE {quote(name)}")
     target_server.sql("DROP SCHEMA IF EXISTS matriarch CASCADE", "ALTER ROLE ALL RESET ALL")
     return target_server
 
