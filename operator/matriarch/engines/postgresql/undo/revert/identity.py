@@ -24,7 +24,7 @@ async def follow_rows(session: Session, table: LiveTable, *, has_gap: bool) -> N
     """Make it a conflict if another row has the key, and no conflict if a missing inserted row was deleted."""
     for leaf in table.leaves:
         await run_as_owner(session, leaf.relation, _correction(table, leaf))
-        if has_gap or leaf.is_rewritten:  # An edited row cannot be told from one that has taken its key.
+        if has_gap or leaf.is_rewritten:  # An edited row looks the same as one that has taken its key.
             unproven = f"""
                 UPDATE {table.plan} SET action = NULL, reverts = NULL, edited = reverts || edited
                 WHERE new_rel = {leaf.relation.oid}::oid AND action = 'update' AND NOT record_image_eq(live, new)"""
