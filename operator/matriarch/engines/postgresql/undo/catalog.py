@@ -92,7 +92,7 @@ def _comparison(operator: str, collation: str) -> str:
         FROM pg_operator WHERE oid = {operator})"""
 
 
-# Whoever can create a function on the search path can overload a built-in one, which must not run as a superuser.
+# A role with CREATE on the search path can overload a built-in function. That overload must not run as a superuser.
 _RELATION = """
     SELECT oid, oid::regclass::text, relnamespace::regnamespace::text, quote_ident(relname), relowner::regrole::text,
            coalesce(pg_partition_root(oid)::oid, oid), relkind = 'p',
