@@ -24,7 +24,7 @@ from matriarch.postgres.monitoring import CONFIG_FILE, MonitorConfig
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL = 2.0
-START_DELAY = 5.0
+START_DELAY = 1.0
 """Seconds before each start. Fencing kills the monitor too, and its start must not take CPU from a promotion."""
 GRANT_INTERVAL = 60.0
 RETRY_INTERVAL = 10.0

@@ -37,6 +37,7 @@ from matriarch.postgres.volume_lock import VolumeLock
 _FARTHEST = 60 * SECOND  # a deadline further ahead than this is a fault and is ignored
 _LOCK_LIMIT = 60 * SECOND  # covers the previous Pod's grace period and kill
 _SWEEP = 10 * MILLISECOND
+_CONFIRMING_SWEEP = MILLISECOND  # a failover waits for the second empty listing
 _DECIDES = 10 * SECOND  # time for the agent to show life after PostgreSQL exits; it sends a keep-alive every 5 s
 _STAY_LIMIT = 10 * SECOND  # killed processes that remain for this long are blocked on a disk
 _POSTGRES_NICE = 5
@@ -255,6 +256,8 @@ class Supervisor:
     def _reap(self) -> None:
         ended, self._children_left = processes.reap()
         now = boottime()
+        if ended and self._sweeps:
+            self._sweep_at = now  # these may have been the last processes that a fence waits for
         for pid, status in ended:
             if pid == self._postgres:
                 self._postgres = None
@@ -294,7 +297,8 @@ class Supervisor:
             if sweep.empty == 2 or now >= sweep.until:
                 self._sweeps.remove(sweep)
                 sweep.answer(sweep.empty == 2)
-        self._sweep_at = now + _SWEEP if self._orphaned or self._sweeps else None
+        pause = _CONFIRMING_SWEEP if any(sweep.empty for sweep in self._sweeps) else _SWEEP
+        self._sweep_at = now + pause if self._orphaned or self._sweeps else None
 
     def _terminate(self) -> None:
         if self._terminate_at is not None:
