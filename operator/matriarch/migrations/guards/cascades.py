@@ -55,6 +55,7 @@ _REMAINING_PLACES = """
     SELECT attrelid, greatest(attnum, 0) FROM pg_attribute WHERE attrelid = ANY($1) AND NOT attisdropped
     UNION SELECT oid, 0 FROM pg_type WHERE oid = ANY($1) UNION SELECT oid, 0 FROM pg_namespace WHERE oid = ANY($1)
 """
+_IDENTITY_COLUMNS = "SELECT attrelid, attname FROM pg_attribute WHERE attidentity <> '' AND NOT attisdropped"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +109,8 @@ class CascadeWatch:
             return []
         present = await self._read_objects()
         oids, keys = {each.oid for each in present}, {each.key for each in present}
+        # An identity replaces the default of a serial column.
+        keys |= {("Default", table, column) for table, column in await self._session.fetch(_IDENTITY_COLUMNS)}
         return [
             Loss(each.kind, each.label, None if each.kind == "View" else each.name)
             for each in await self._with_place(self._dropped)
