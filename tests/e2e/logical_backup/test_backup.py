@@ -155,7 +155,7 @@ def test_a_backup_by_hand_reads_a_replica_and_is_unreadable_in_the_store(shop: S
     status = backup["status"]
     assert status["tables"] == 10
     assert status["rows"] > 20_000
-    assert status["instance"] != shop.cluster.primary, "it was to read a replica"
+    assert status["instance"] != shop.cluster.primary, status
     assert status["encrypted"] is True
     key = status["location"].removeprefix(f"s3://{BUCKET}/")
     assert key in shop.objects()

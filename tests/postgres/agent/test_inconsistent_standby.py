@@ -131,13 +131,14 @@ async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> Non
     one = await box.primary()
     two = await box.standby(2, one)
     for write in (
-        "SELECT pg_logical_emit_message(true, 'm', 'in a segment')",
-        "SELECT pg_switch_wal()",
-        "SELECT pg_logical_emit_message(false, 'm', repeat('x', 50000000), true)",  # a record of several segments
+        "pg_logical_emit_message(true, 'm', 'in a segment')",
+        "pg_switch_wal()",
+        "pg_logical_emit_message(false, 'm', repeat('x', 50000000), true)",  # a record of several segments
     ):
-        await one.sql(write)
-        end = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
-        await eventually(lambda end=end: _received(two, end), "it arrived")
+        end = int(str(await one.value(f"SELECT ({write} - '0/0')::bigint")))
+        # The flush position can be a page boundary inside a later record, which recovery does not count.
+        flushed = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
+        await eventually(lambda flushed=flushed: _received(two, flushed), "it arrived")
         said, found = await _both_words(two)
         assert said == found, write
         assert said.lsn >= end
