@@ -140,6 +140,29 @@ def test_functions_get_neither_the_rows_nor_the_privileges_of_another_owner(site
     assert (site.conflicts(), result.reverted) == (set(), 2)
 
 
+def test_the_owner_of_a_linked_table_can_read_only_the_keys(site, monkeypatch):
+    site.commit(
+        """CREATE TABLE vault (id int PRIMARY KEY, secret text); GRANT REFERENCES ON vault TO app;
+           INSERT INTO vault VALUES (71, 'swordfish'), (72, 'swordfish')""",
+        user="postgres",
+    )
+    site.create("CREATE TABLE notes (id int PRIMARY KEY, vault int REFERENCES vault); INSERT INTO notes VALUES (1, 71)")
+    xid = site.commit("DELETE FROM notes; DELETE FROM vault WHERE id = 71; UPDATE vault SET id = 73", user="postgres")
+    site.commit("INSERT INTO notes VALUES (2, 73)")
+    write, readable = transaction._write, []
+
+    async def read_then_write(session, table):
+        query = """SELECT table_to_xml(oid, false, true, '')::text FROM pg_class WHERE relkind IN ('r', 'v')
+                   AND relnamespace = pg_my_temp_schema() AND has_table_privilege('app', oid, 'SELECT')"""
+        readable.extend(text for (text,) in await session.fetch(query))
+        await write(session, table)
+
+    monkeypatch.setattr(transaction, "_write", read_then_write)
+    result = site.undo(xid, skip_conflicts=True)
+    assert (result.reverted, [conflict.kind for conflict in result.conflicts]) == (2, ["StillReferenced"])
+    assert ("(71" in "".join(readable), "swordfish" in "".join(readable)) == (True, False)
+
+
 def test_a_write_that_waits_for_a_reinserted_row_is_kept(site, monkeypatch):
     site.create("CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, note text); INSERT INTO t VALUES (1, 1), (2, 2)")
     xid = site.commit("UPDATE t SET n = -n; UPDATE t SET n = 3 + n")

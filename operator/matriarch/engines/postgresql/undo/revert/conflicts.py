@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from matriarch.engines.postgresql.server import Session
 from matriarch.engines.postgresql.undo.catalog import ForeignKey, Relation, UniqueIndex, compare_all, read_checks
 from matriarch.engines.postgresql.undo.revert.access import run_as_owner
-from matriarch.engines.postgresql.undo.revert.plan import LiveTable, fields, identical
+from matriarch.engines.postgresql.undo.revert.plan import LiveTable, fields, identical, share_plan
 from matriarch.postgres.sql import literal
 
 _TABLES = """
@@ -53,14 +53,17 @@ async def find_conflicts(
                 await check(leaf.relation, _taken_values(table, leaf.relation, index))
     for key in keys:
         child, parent = by_root.get(key.child.root), by_root.get(key.parent.root)
-        for planned, reader in ((child, key.parent), (parent, key.parent), (child, key.child), (parent, key.child)):
-            if planned and all(leaf.relation.owner != reader.owner for leaf in planned.leaves):
-                await session.execute(f"GRANT SELECT ON {planned.plan} TO {reader.owner}")
+        own_parent = parent and await share_plan(session, parent, key.parent_columns, key.parent)
         if child:
-            await check(key.parent, _missing_parents(key, child, parent, lock=lock))
+            child_keys = await share_plan(session, child, key.child_columns, key.parent)
+            await check(key.parent, _missing_parents(key, child_keys, own_parent, lock=lock))
+        if parent is None or own_parent is None:
+            continue
         # The lock waits for transactions that are adding a child, and the next statement then sees that child.
-        if parent and await run_as_owner(session, key.parent, _vanishing_parents(key, parent, lock=lock)):
-            await check(key.child, _remaining_children(key, child, parent))
+        if await run_as_owner(session, key.parent, _vanishing_parents(key, own_parent, lock=lock)):
+            own_child = child and await share_plan(session, child, key.child_columns, key.child)
+            parent_keys = await share_plan(session, parent, key.parent_columns, key.child)
+            await check(key.child, _remaining_children(key, own_child, parent_keys))
     await session.execute(_SPREAD)
     for table in tables:
         await session.execute(

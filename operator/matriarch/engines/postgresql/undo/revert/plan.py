@@ -11,8 +11,9 @@ action                       insert, update, delete, or NULL
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from matriarch.engines.postgresql.server import Session
 from matriarch.engines.postgresql.undo import catalog
@@ -35,10 +36,11 @@ class LiveTable:
     root: Relation
     columns: list[Column]
     leaves: list[LiveLeaf]
+    plan_view: str = ""  # see `share_plan`
 
     @property
     def plan(self) -> str:
-        return f"pg_temp.undo_plan_{self.root.oid}"
+        return self.plan_view or f"pg_temp.undo_plan_{self.root.oid}"
 
     @property
     def names(self) -> list[str]:
@@ -118,6 +120,23 @@ async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
         for statement in (_updated_rows, _inserted_rows, _deleted_rows):
             await run_as_owner(session, leaf.relation, f"INSERT INTO {table.plan} {statement(table, leaf, locking)}")
     await session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {table.plan} (id, at, action, old_rel)")
+
+
+async def share_plan(session: Session, table: LiveTable, columns: list[str], reader: Relation) -> LiveTable:
+    """Return the table with a plan that the owner of `reader` can read. Another owner sees only `columns` of each row.
+
+    The views are dropped with the plan.
+    """
+    if any(leaf.relation.owner == reader.owner for leaf in table.leaves):
+        return table
+    view, columns = f"pg_temp.undo_keys_{uuid.uuid4().hex}", list(dict.fromkeys(columns))
+    rows = [f"ROW({', '.join(fields(f'(p.{v})', columns))})::{view}_type AS {v}" for v in ("target", "live", "old")]
+    await session.execute(f"""
+        CREATE VIEW {view}_type AS SELECT {", ".join(fields("(p.target)", columns))} FROM {table.plan} p;
+        CREATE VIEW {view} AS SELECT id, old_rel, live_rel, at, action, edited, {", ".join(rows)} FROM {table.plan} p;
+        GRANT SELECT ON {view} TO {reader.owner}
+    """)
+    return replace(table, plan_view=view)
 
 
 def _with_live_rows(table: LiveTable, leaf: LiveLeaf, condition: str, version: str, locking: str) -> str:
