@@ -1,4 +1,4 @@
-"""Tell a target that lacks something from a backup that does not load."""
+"""Tell a target that lacks something from a backup that does not load, and keep row values out of the error."""
 
 from __future__ import annotations
 
@@ -25,6 +25,27 @@ _LACKS = {
         "The target lacks a text search file of the source. Copy it there"
     ),
 }
+# The primary message of a failed cast, or of the application's own function, can quote a value. These have only names.
+_NAMES_ONLY = re.compile(
+    r"(relation|table|column|type|function|procedure|operator|schema|role|database|tablespace|collation|constraint"
+    r"|language|access method|text search|server|extension|publication|large object) .*(does not exist|already exists)"
+    r"|(new row|null value|duplicate key|conflicting key|insert or update|update or delete|value for domain)"
+    r" .*violates .*constraint"
+    r"|check constraint .* is violated|(required )?extension \"|materialized view \"|no partition of|permission denied"
+    r"|could not (create|open|read|write|extend|fsync|resize|access|load|find function) |cannot (drop|execute|truncate)"
+    r"|must be |out of (shared )?memory|unrecognized (configuration parameter|parameter|privilege)|syntax error at or"
+    r"|invalid value for parameter|canceling statement|deadlock detected|division by zero|index row |stack depth"
+    r"|query would be affected by row-level|temporary file size|[\w ]+ (must|can only) be (pre)?loaded"
+)
+# A server's message in the output of psql or pg_restore, which follows its severity.
+_SERVER_MESSAGE = re.compile(r"(?<=:  ).*?(?= psql:| pg_restore: |$)")
+
+
+def without_row_values(message: str) -> str:
+    """Return a server's primary message if it is known to quote no row, because errors reach statuses and Events."""
+    if _NAMES_ONLY.match(message) or any(re.match(pattern, message) for pattern in _LACKS):
+        return message
+    return "PostgreSQL's message can quote a row, so it is only in the target server's log"
 
 
 def load_error(operation: str, text: str) -> Refused | Corrupt:
@@ -34,6 +55,7 @@ def load_error(operation: str, text: str) -> Refused | Corrupt:
             return Refused(
                 f"{operation}: {text}. {advice} and restore again. The backup is intact.", reason=Reason.RESTORE_FAILED
             )
+    text = _SERVER_MESSAGE.sub(lambda message: without_row_values(message[0]), text)
     return Corrupt(f"{operation}: {text}", reason=Reason.RESTORE_FAILED)
 
 

@@ -22,7 +22,7 @@ from matriarch.decide.backup.failed_checks import Depth
 from matriarch.engines.postgresql.dump import directory_objects
 from matriarch.engines.postgresql.dump.copy_reader import await_with_check
 from matriarch.engines.postgresql.load import naming, target
-from matriarch.engines.postgresql.load.errors import difference_error
+from matriarch.engines.postgresql.load.errors import difference_error, without_row_values
 from matriarch.engines.postgresql.load.extension_rows import MovedRows, reorder
 from matriarch.engines.postgresql.load.loader import Splitter, check_object, read_text
 from matriarch.engines.postgresql.load.parallel import ParallelLoad
@@ -126,7 +126,11 @@ async def _commit(transaction: Transaction) -> None:
 
 
 def _explain(error: Exception) -> MatriarchError:
-    text = f"The restore failed and changed nothing: {safe_error_text(error)}."
+    state, cause = getattr(error, "sqlstate", "08")[:2], safe_error_text(error)
+    is_transient = state in ("08", "53", "57", "58")
+    if not is_transient and (state == "22" or getattr(error, "context", None)):  # a data error, or one in a function
+        cause = without_row_values(cause)
+    text = f"The restore failed and changed nothing: {cause}."
     if isinstance(error, asyncpg.InsufficientPrivilegeError):
         advice = "Connect as the owner of the schemas, to a database that exists. See docs/hosted.md."
         return Refused(f"{text} {advice}", reason=Reason.PERMISSION_DENIED)
@@ -134,7 +138,7 @@ def _explain(error: Exception) -> MatriarchError:
         return Unavailable(f"{text} Stop the application and restore again.", reason=Reason.TARGET_UNAVAILABLE)
     if isinstance(error, asyncpg.OutOfMemoryError):
         return Refused(f"{text} With many tables, raise max_locks_per_transaction.", reason=Reason.RESTORE_FAILED)
-    if getattr(error, "sqlstate", "08")[:2] in ("08", "53", "57", "58"):
+    if is_transient:
         return Unavailable(text, reason=Reason.TARGET_UNAVAILABLE)
     advice = "The target must have the extensions, roles and other schemas' objects and rows that the backup refers to."
     return Refused(f"{text} {advice}", reason=Reason.RESTORE_FAILED)

@@ -201,7 +201,7 @@ async def _load(request: RestoreRequest) -> str:
             raise
         raise Corrupt(
             "The backup does not load into a temporary server, so no table was restored. PostgreSQL's message can "
-            "quote a row, and is left out. A restore of the whole backup under a new name shows it.",
+            "quote a row, and is left out. A restore of the whole backup under a new name writes it to the server log.",
             reason=error.reason,
         ) from None
 

@@ -1,0 +1,40 @@
+"""The error of a restore is shown in statuses and Events, so it must not quote a row."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.common.errors import Corrupt
+from tests.insights.health.cli import matriarch
+from tests.postgres.backup.bed import do_restore, make_backup
+
+FUNCTION = "CREATE OR REPLACE FUNCTION f(text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN {}; END$$"
+
+
+@pytest.mark.parametrize("form", ["plain", "directory"])
+@pytest.mark.parametrize(
+    ("use", "body"),
+    [
+        ("ALTER TABLE t ADD CHECK (f(a) > 0)", "RETURN $1::int"),
+        ("CREATE INDEX ON t (f(a))", "RAISE 'customer % does not exist', $1"),
+    ],
+)
+def test_an_error_quotes_no_value(target, store, form, use, body):
+    target.sql("CREATE DATABASE shop")
+    table = r"CREATE TABLE t AS SELECT E'swordfish\nerror swordfish' AS a"
+    target.sql(FUNCTION.format("RETURN 1"), table, use, FUNCTION.format(body), database="shop")
+    make_backup(store, target, servers=[target.server()], task={"form": form})
+    target.sql("DROP DATABASE shop")
+    with pytest.raises(Corrupt) as error:
+        do_restore(store, target)
+    assert error.value.reason == "RestoreFailed"
+    assert "swordfish" not in str(error.value)
+
+
+def test_the_error_of_an_owners_restore_quotes_no_value(target, tmp_path):
+    target.sql("CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app", "CREATE DATABASE copy OWNER app")
+    table = ("CREATE TABLE t (a text CHECK (f(a) > 0))", "INSERT INTO t VALUES ('swordfish')")
+    target.sql(FUNCTION.format("RETURN 1"), *table, FUNCTION.format("RETURN $1::int"), database="shop", user="app")
+    matriarch("backup", "--url", target.url("shop", "app"), "--store", tmp_path, "--unencrypted")
+    output = matriarch("restore", "--store", tmp_path, "--to", target.url("copy", "app"), expect=1)
+    assert ("[RestoreFailed]" in output, "swordfish" in output) == (True, False), output
