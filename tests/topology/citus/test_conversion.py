@@ -47,7 +47,7 @@ REFUSED = (
     "CREATE TABLE a (k int UNIQUE); CREATE TABLE b (k bigint REFERENCES a (k))",
     "CREATE TABLE c (k int UNIQUE); CREATE TABLE a (k int REFERENCES c (k) ON DELETE SET NULL)",
     "CREATE TABLE c (k int UNIQUE) PARTITION BY LIST (k); CREATE TABLE d (k int REFERENCES c (k))",
-    HALF_ENFORCED,
+    HALF_ENFORCED,  # The DDL guard refuses it, because Citus would let a referenced row be deleted.
     "CREATE TABLE c (k int); CREATE POLICY p ON c USING (k = (SELECT 1)); ALTER TABLE c ENABLE ROW LEVEL SECURITY",
     "CREATE TABLE c (k int); CREATE TRIGGER t BEFORE UPDATE ON c EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 )
@@ -101,8 +101,6 @@ async def assert_citus_refuses_what_is_predicted(servers: CitusServers) -> None:
             assert len(plan.obstacles) == 1, script
             with contextlib.suppress(asyncpg.PostgresError):
                 await tables.distribute(session, replace(plan, obstacles=()))
-                if script == HALF_ENFORCED:  # Citus accepts it, and then lets a referenced row be deleted.
-                    await session.execute("DELETE FROM c")
                 accepted.append(script)
             await session.execute("ROLLBACK")
-    assert accepted == [HALF_ENFORCED]
+    assert accepted == []

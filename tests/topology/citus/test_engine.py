@@ -147,9 +147,12 @@ async def test_other_roles_can_query(servers: Servers) -> None:
     await servers.settle()
     assert await servers.value("s3", "SELECT to_regrole('reader')") is None
     position = "SELECT pg_current_xact_id()::text::bigint"
-    before = await servers.value("s1", position)
-    await servers.reconcile()
-    assert await servers.value("s1", position) == before + 1, "a reconcile without changes wrote something"
+    writes = []
+    for _ in range(3):  # Autovacuum and Citus's clean-up of moved buckets can write at the same time.
+        before = await servers.value("s1", position)
+        await servers.reconcile()
+        writes.append(await servers.value("s1", position) - before - 1)
+    assert 0 in writes, "a reconcile without changes wrote something"
 
 
 async def test_an_update_removes_the_stored_passwords_and_a_move_stores_none(servers: Servers) -> None:
