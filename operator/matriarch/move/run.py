@@ -140,7 +140,11 @@ class _Move:
         with self._phase("check"):
             await self._check(schema)
         pending = [table for table in result.tables if not table.already_present]
-        if not self.findings.problems and not self.options.check_only:
+        writes = not self.findings.problems and not self.options.check_only
+        if not (writes and pending):  # A load checks the pages while the server is busy.
+            with self._phase("check"):
+                await self._check_pages()
+        if writes:
             await self._write(pending)
         self.check.report_time_zone()
         if self.findings.problems:
@@ -183,6 +187,9 @@ class _Move:
             await self.check.check_values(table)
             present = await self._compare_existing_rows(table) if plan.name in occupied else table.checksum.rows == 0
             table.already_present = table.verified = present
+
+    async def _check_pages(self) -> None:
+        await in_thread(partial(self.source.check_pages, [table.plan.source for table in self.result.tables]))
 
     async def _prepare_single_pass(self, plans: list[TablePlan]) -> bool:
         """Return whether the values can be checked during the load. COPY occupies a session, so that may need two."""
@@ -252,6 +259,7 @@ class _Move:
 
     async def _finish_check(self) -> None:
         with self._phase("check"):
+            await self._check_pages()
             for table in self.result.tables:
                 if not table.checked:
                     await self.check.check_values(table)
@@ -273,6 +281,16 @@ class _Move:
             )
             for table in tables:
                 await self._copy(table)
+        page_check = asyncio.create_task(self._check_pages())
+        try:
+            await self._finish_load(tables, identifiers, restore_statements)
+        except asyncio.CancelledError:
+            page_check.cancel()
+            raise
+        finally:
+            await page_check
+
+    async def _finish_load(self, tables: list[TableResult], identifiers: str, restore_statements: list[str]) -> None:
         with self._phase("constraints"):
             # A small sample is enough to plan the validation of the keys. Autovacuum takes a full one after the commit.
             await self.session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {identifiers}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -106,6 +106,17 @@ class Source:
             return bool(self._value("PRAGMA data_version") != self._data_version)
         except apsw.BusyError:  # A writer has taken the lock.
             return True
+
+    def check_pages(self, tables: Sequence[SourceTable]) -> None:
+        """Raise CorruptError if a table has a damaged page. A query can skip or repeat its rows without an error."""
+        names = [table.name for table in tables if table.kind == "table"]
+        virtual = {table.name for table in tables} - set(names)
+        shadows = self.query("SELECT name FROM pragma_table_list WHERE type = 'shadow'")
+        for name in names + [name for (name,) in shadows if name.rpartition("_")[0] in virtual]:
+            with suppress(apsw.SQLError):  # The table needs the application's own function or collation.
+                # Damage is reported first. Other results are about values, which the move checks against the target.
+                if self._value(f"PRAGMA quick_check({quote(name)})").startswith("*** in database"):
+                    raise apsw.CorruptError(f"table {name} or one of its indexes fails PRAGMA quick_check")
 
     def read_tables(self) -> list[SourceTable]:
         listed = self.query(
