@@ -133,6 +133,14 @@ def test_damaged_database_is_not_stored(project: Project, offset: int) -> None:
     assert list(project.store.unfinished()) == []
 
 
+def test_file_that_ends_within_its_last_page_is_not_stored(project: Project) -> None:
+    execute(project.database, "CREATE TABLE files AS SELECT randomblob(50000) AS content")
+    project.database.write_bytes(project.database.read_bytes()[:-1500])
+    with pytest.raises(Corrupt) as caught:
+        project.backup()
+    assert caught.value.reason == Reason.DATABASE_CORRUPT
+
+
 def test_object_that_the_store_altered_is_no_backup(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     @contextlib.contextmanager
     def read(_: str) -> Iterator[Iterator[bytes]]:

@@ -76,6 +76,7 @@ def backup(request: BackupRequest) -> OpenedManifest:
         with database.open_database(request.path, stop=request.stop) as source:
             source.execute("BEGIN")
             tables = database.table_names(source)  # starts the read transaction
+            database.check_length(source, request.path)
             with database.translate_errors(copy.description), copy.writer.backup("main", source, "main") as copying:
                 copying.step(-1)
         request.stop.check()

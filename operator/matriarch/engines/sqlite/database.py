@@ -131,6 +131,15 @@ def check_integrity(connection: apsw.Connection, what: Path | str, *, quick: boo
     return None
 
 
+def check_length(connection: apsw.Connection, path: Path) -> None:
+    """Raise Corrupt if the file ends within its last page, which SQLite pads with zeros. Needs a read transaction."""
+    with contextlib.suppress(FileNotFoundError):
+        if Path(f"{path.resolve()}-wal").stat().st_size:  # The last pages may be only in the WAL.
+            return
+    if path.stat().st_size < connection.pragma("page_count") * connection.pragma("page_size"):
+        raise _damaged(path, "the file is truncated")
+
+
 def _damaged(what: Path | str, fault: str) -> Corrupt:
     fault = " ".join(fault.replace("*** in database main ***", "").split())[:300]
     return Corrupt(f"{what} is damaged ({fault}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT)
