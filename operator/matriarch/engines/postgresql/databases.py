@@ -10,6 +10,7 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.engines.postgresql.load.errors import without_row_values
 from matriarch.engines.postgresql.logical.postgres_database import POSTGRES, has_user_tables
 from matriarch.engines.postgresql.logical.properties import read_properties
 from matriarch.engines.postgresql.server import NoDatabase, Server, ServerFacts, Session
@@ -292,7 +293,7 @@ async def _analyze_each(session: Session, database: str, names: Sequence[str]) -
             await session.execute(f"ANALYZE {name}")
         except asyncpg.PostgresError as error:  # After a lost connection, the next ANALYZE raises another error type.
             failed.append(name)
-            why = why or safe_error_text(error)
+            why = why or without_row_values(safe_error_text(error))
     if not failed:
         return None
     return (

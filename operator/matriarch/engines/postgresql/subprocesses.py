@@ -34,8 +34,8 @@ _PIPE = 1 << 20
 _GATHER = 128 << 10  # Bytes. An eighth of the pipe, so that the writer does not block while the reader waits.
 _NAP = 0.0005  # seconds
 _NAPS = 8
-_QUOTES = re.compile("DETAIL:|CONTEXT:")
-"""Error fields that may quote row data. A value in them can span several lines."""
+_QUOTES = re.compile(r"DETAIL:|CONTEXT:|psql:\S+ (WARNING|NOTICE|INFO):")
+"""Error fields and notices that may quote row data. A value in them can span several lines."""
 _VERSIONS_DIR = Path("/usr/lib/postgresql")
 
 

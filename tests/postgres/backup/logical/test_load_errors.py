@@ -17,6 +17,9 @@ FUNCTION = "CREATE OR REPLACE FUNCTION f(text) RETURNS int IMMUTABLE LANGUAGE pl
     [
         ("ALTER TABLE t ADD CHECK (f(a) > 0)", "RETURN $1::int"),
         ("CREATE INDEX ON t (f(a))", "RAISE 'customer % does not exist', $1"),
+        ("CREATE INDEX ON t (f(a))", "RAISE 'role % does not exist', left($1, 9)"),
+        ("CREATE INDEX ON t (f(a))", "RAISE 'must be an address: %', $1"),
+        ("CREATE INDEX ON t (f(a))", "RAISE WARNING 'checking %', $1; RETURN 1 / 0"),
     ],
 )
 def test_an_error_quotes_no_value(target, store, form, use, body):
@@ -38,3 +41,19 @@ def test_the_error_of_an_owners_restore_quotes_no_value(target, tmp_path):
     matriarch("backup", "--url", target.url("shop", "app"), "--store", tmp_path, "--unencrypted")
     output = matriarch("restore", "--store", tmp_path, "--to", target.url("copy", "app"), expect=1)
     assert ("[RestoreFailed]" in output, "swordfish" in output) == (True, False), output
+
+
+@pytest.mark.parametrize("user", ["postgres", "app"])
+def test_the_warnings_of_a_restore_quote_no_value(target, tmp_path, user):
+    target.sql("CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app", "CREATE DATABASE copy OWNER app")
+    target.sql(
+        "CREATE TABLE t (a text)",
+        'CREATE MATERIALIZED VIEW "v (old)" AS SELECT a::int FROM t',
+        "CREATE STATISTICS s ON (a::int) FROM t",
+        "INSERT INTO t VALUES ('swordfish')",
+        database="shop",
+        user="app",
+    )
+    matriarch("backup", "--url", target.url("shop", user), "--store", tmp_path, "--unencrypted")
+    output = matriarch("restore", "--store", tmp_path, "--to", target.url("copy", user), "-o", "json")
+    assert ("v (old)" in output, "swordfish" in output) == (True, False), output

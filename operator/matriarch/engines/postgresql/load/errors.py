@@ -27,18 +27,22 @@ _LACKS = {
 }
 # The primary message of a failed cast, or of the application's own function, can quote a value. These have only names.
 _NAMES_ONLY = re.compile(
-    r"(relation|table|column|type|function|procedure|operator|schema|role|database|tablespace|collation|constraint"
-    r"|language|access method|text search|server|extension|publication|large object) .*(does not exist|already exists)"
+    r"((relation|table|type|schema|role|database|tablespace|collation|constraint|language|server|extension|publication)"
+    r" \"|(column|function|procedure|operator|access method|text search|large object) )"
+    r".*(does not exist|already exists)"
     r"|(new row|null value|duplicate key|conflicting key|insert or update|update or delete|value for domain)"
     r" .*violates .*constraint"
     r"|check constraint .* is violated|(required )?extension \"|materialized view \"|no partition of|permission denied"
     r"|could not (create|open|read|write|extend|fsync|resize|access|load|find function) |cannot (drop|execute|truncate)"
-    r"|must be |out of (shared )?memory|unrecognized (configuration parameter|parameter|privilege)|syntax error at or"
+    r"|must be (owner of|superuser|(a )?member of|able to SET ROLE)|functions in index \w+ must be marked IMMUTABLE"
+    r"|out of (shared )?memory|unrecognized (configuration parameter|parameter|privilege)|syntax error at or"
     r"|invalid value for parameter|canceling statement|deadlock detected|division by zero|index row |stack depth"
     r"|query would be affected by row-level|temporary file size|[\w ]+ (must|can only) be (pre)?loaded"
 )
 # A server's message in the output of psql or pg_restore, which follows its severity.
 _SERVER_MESSAGE = re.compile(r"(?<=:  ).*?(?= psql:| pg_restore: |$)")
+# Of the statements that a restore can skip, only this one reads rows.
+_SKIPPED_REFRESH = re.compile(r'(.*?REFRESH MATERIALIZED VIEW (?:"[^"]*"|[^" ])+) \((.*?)\)?')
 
 
 def without_row_values(message: str) -> str:
@@ -46,6 +50,12 @@ def without_row_values(message: str) -> str:
     if _NAMES_ONLY.match(message) or any(re.match(pattern, message) for pattern in _LACKS):
         return message
     return "PostgreSQL's message can quote a row, so it is only in the target server's log"
+
+
+def skip_warning(line: str) -> str:
+    """Return psql's warning about a skipped statement, without a cause that can quote a row."""
+    refresh = _SKIPPED_REFRESH.fullmatch(line)
+    return f"{refresh[1]} ({without_row_values(refresh[2])})" if refresh else line
 
 
 def load_error(operation: str, text: str) -> Refused | Corrupt:

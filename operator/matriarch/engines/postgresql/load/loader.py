@@ -18,7 +18,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.engines.postgresql.dump import directory_objects
 from matriarch.engines.postgresql.load import search_path, target
-from matriarch.engines.postgresql.load.errors import load_error
+from matriarch.engines.postgresql.load.errors import load_error, skip_warning
 from matriarch.engines.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.engines.postgresql.load.parallel import ParallelLoad
 from matriarch.engines.postgresql.load.target import TargetDatabase
@@ -97,7 +97,7 @@ async def load(
 
     def heard(line: str) -> None:
         if found := roles.PASSED_OVER.search(line):
-            tracker.warnings.append(found[0])
+            tracker.warnings.append(skip_warning(found[0]))
 
     for section in opened.details.sections:
         database = section.database

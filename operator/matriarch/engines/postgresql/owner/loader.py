@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Seque
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
+from matriarch.engines.postgresql.load.errors import without_row_values
 from matriarch.engines.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
 from matriarch.engines.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.engines.postgresql.owner.plan import LoadAction, RestoreScope, action_for
@@ -126,7 +127,10 @@ class SchemaLoader:
         error = await self._attempt(sql)
         if error is not None and not isinstance(error, asyncpg.DuplicateObjectError):
             shown = sql.partition(" SET ")[0].rstrip(";")  # A setting's value may be a secret.
-            self._notes[f"Skipped ({safe_error_text(error)})"].append(shown)
+            cause = safe_error_text(error)
+            if sql.startswith("REFRESH "):
+                cause = without_row_values(cause)
+            self._notes[f"Skipped ({cause})"].append(shown)
 
     async def _attempt(self, sql: str) -> asyncpg.PostgresError | None:
         """Run a statement in a savepoint and return its error. Create the roles that it needs, if that is permitted."""
