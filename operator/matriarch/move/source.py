@@ -16,6 +16,7 @@ import apsw
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.engines.sqlite.database import check_length
 from matriarch.move.findings import Key
 from matriarch.move.values import InvalidText, LargeValue, invalid_utf8
 from matriarch.postgres.sql import quote
@@ -67,6 +68,7 @@ def open_source(path: Path) -> Iterator[Source]:
             source = Source(connection)
             if not source.read_tables():
                 raise Refused(f"{path} has no tables. Check the path.", reason=Reason.BAD_SPEC)
+            check_length(connection, path)
             yield source
         finally:
             connection.close(force=True)

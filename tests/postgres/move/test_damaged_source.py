@@ -25,3 +25,9 @@ def test_a_damaged_table_is_refused_until_it_is_skipped(databases, damage):
         assert "[Corrupt]" in databases.run("--create-schema", *options, exit_code=1)[1]
     assert databases.postgres("SELECT to_regclass('events')") == [(None,)]
     assert databases.move("--create-schema", "--skip", "events")["verified"]
+
+
+def test_a_file_that_ends_within_its_last_page_is_refused(databases):
+    databases.sqlite("CREATE TABLE files (content blob); INSERT INTO files VALUES (randomblob(50000))")
+    databases.path.write_bytes(databases.path.read_bytes()[:-1500])
+    assert "truncated" in databases.run("--create-schema", exit_code=1)[1]
