@@ -125,6 +125,31 @@ def test_a_signal_stops_the_running_command_and_removes_the_sample(start: Start,
         os.killpg(demo.pid, 0)
 
 
+SIGNAL_AFTER_CALL = """
+import signal, subprocess, tempfile
+from matriarch.cli.demo import tour
+
+def interrupted(*args, original={function}, **kwargs):
+    result = original(*args, **kwargs)
+    signal.raise_signal(signal.SIGTERM)
+    return result
+
+{function} = interrupted
+tour.run(serve=False, keep=False)
+"""
+
+
+@pytest.mark.parametrize("function", ["subprocess.Popen", "tempfile.mkdtemp"])
+def test_a_signal_while_a_process_or_folder_is_created_leaves_neither(function: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-c", SIGNAL_AFTER_CALL.format(function=function)]
+    variables = {"PYTHONPATH": str(PROJECT / "operator"), "TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, env=variables, process_group=0) as demo:
+        assert demo.wait(timeout=60) == Exit.INTERRUPTED
+    with pytest.raises(ProcessLookupError):
+        os.killpg(demo.pid, 0)
+    assert contents(tmp_path) == {}
+
+
 @pytest.fixture
 def sample(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[shell.Shell, shop.Rows]:
     monkeypatch.setenv("PYTHONPATH", str(PROJECT / "operator"))

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from matriarch.cli.demo import signals
 from matriarch.cli.terminal import show
 from matriarch.common.errors import Unavailable
 
@@ -52,7 +53,15 @@ class Shell:
     def start(self, arguments: str) -> Iterator[subprocess.Popen[str]]:
         """Start a command, and kill it at the end of the block. It works only on disposable data."""
         print_line(f"$ matriarch {arguments}", indent=3)
-        with subprocess.Popen(
+        with contextlib.ExitStack() as stack:
+            with signals.deferred():
+                process = stack.enter_context(self._spawn(arguments))
+                stack.callback(process.wait)
+                stack.callback(process.kill)
+            yield process
+
+    def _spawn(self, arguments: str) -> subprocess.Popen[str]:
+        return subprocess.Popen(
             [sys.executable, "-P", "-m", "matriarch.cli.main", *shlex.split(arguments)],
             cwd=self.folder,
             env=environment(os.environ, self.folder),
@@ -61,12 +70,7 @@ class Shell:
             stderr=subprocess.STDOUT,
             encoding="utf-8",
             errors="replace",
-        ) as process:
-            try:
-                yield process
-            finally:
-                process.kill()
-                process.wait()
+        )
 
 
 def relay(process: subprocess.Popen[str]) -> Iterator[str]:

@@ -6,12 +6,11 @@ import re
 import secrets
 import shlex
 import shutil
-import signal
 import socket
 import tempfile
 from pathlib import Path
 
-from matriarch.cli.demo import shop
+from matriarch.cli.demo import shop, signals
 from matriarch.cli.demo.shell import Shell, deadline, print_line, relay
 from matriarch.cli.terminal import Exit, note
 from matriarch.common.errors import Refused
@@ -21,16 +20,15 @@ _DATABASE = "shop.db"
 _URL = f"file:{_DATABASE}"
 _STORE = "--store backups --key-file backup.key"
 _MIGRATIONS = "--migrations migrations --tool sql"
-_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def run(*, serve: bool, keep: bool) -> None:
     """Give the tour in a new temporary folder. Raises Refused if a step does not have its expected result."""
-    for number in _STOP_SIGNALS:
-        signal.signal(number, _interrupt)
+    signals.interrupt_once()
     folder, is_serving = None, False
     try:
-        folder = Path(tempfile.mkdtemp(prefix="matriarch-demo-")).resolve()
+        with signals.deferred():
+            folder = Path(tempfile.mkdtemp(prefix="matriarch-demo-")).resolve()
         shell = Shell(folder)
         rows = create_sample(shell)
         back_up(shell)
@@ -47,22 +45,12 @@ def run(*, serve: bool, keep: bool) -> None:
     except OSError as error:
         raise _failed(f"{error}. Set TMPDIR to a writable folder with free space") from error
     finally:
-        _ignore_signals()
+        signals.ignore()
         if folder is not None and not keep:
             shutil.rmtree(folder, ignore_errors=True)
     print_line()
     print_line(f"The sample stays in {folder}." if keep else "The sample is deleted. --keep would have kept it.")
     print_line("The same commands work on your own SQLite file or postgresql:// URL. See `matriarch --help`.")
-
-
-def _interrupt(*_: object) -> None:
-    _ignore_signals()  # A second signal must not stop the clean-up.
-    raise KeyboardInterrupt
-
-
-def _ignore_signals() -> None:
-    for number in _STOP_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
 
 
 def create_sample(shell: Shell) -> shop.Rows:
