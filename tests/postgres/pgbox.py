@@ -22,6 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import asyncpg
 from cryptography import x509
@@ -303,14 +304,14 @@ async def streaming(primary: Member, *members: Member) -> None:
     await eventually(all_stream, f"{wanted} stream from {primary.instance}")
 
 
-async def eventually(condition: object, what: str, *, within: float = 60.0) -> None:
-    """Waits until `condition()` (plain or a coroutine function) is true; fails naming `what`."""
+async def eventually(condition: object, what: str, *, within: float = 60.0) -> Any:
+    """Return the first true result of `condition()`, which may be a coroutine function. A timeout names `what`."""
     end = asyncio.get_running_loop().time() + within
     while True:
         result = condition()  # type: ignore[operator]
         if asyncio.iscoroutine(result):
             result = await result
         if result:
-            return
+            return result
         assert asyncio.get_running_loop().time() < end, f"not in time: {what}"
         await asyncio.sleep(0.02)

@@ -121,10 +121,9 @@ async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
     assert await member.server.lifecycle.stop("fast")
     await member.server.lifecycle.start_standby(None)
     said = await member.server.following.vote_position()
-    await eventually(member.server.waldump.awaited_segment, "it is at rest")
-    over = member.server.waldump.awaited_segment()
-    assert over is not None
-    return said, await member.server.waldump.find_end_of_wal(over[1])
+    # The startup process wakes every 100 ms, so a second reading could find it busy.
+    _, segment = await eventually(member.server.waldump.awaited_segment, "replay is idle")
+    return said, await member.server.waldump.find_end_of_wal(segment)
 
 
 async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> None:
