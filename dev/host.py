@@ -27,6 +27,7 @@ CACHE = Path(os.environ.get("MATRIARCH_CACHE") or (_HOME / ".cache/matriarch" if
 STATE = Path(
     os.environ.get("MATRIARCH_STATE") or (_HOME / ".local/state/matriarch" if _HOME else "/var/lib/matriarch-dev")
 )
+_EXCERPT = 2000  # characters kept from each end of a failed command's output
 
 # Tool -> Debian package that has it.
 PACKAGES = {
@@ -70,7 +71,7 @@ def run(
     cwd: Path | None = None,
     timeout: float | None = 600,
 ) -> str:
-    """The standard output of a command that must succeed. Raises DevError with its last words when it does not."""
+    """Return the standard output of a command. If it fails, raise DevError with the start and end of its output."""
     words = [str(a) for a in argv]
     try:
         done = subprocess.run(
@@ -81,8 +82,10 @@ def run(
     except subprocess.TimeoutExpired as e:
         raise DevError(f"`{' '.join(words)}` has not ended after {timeout:.0f} s") from e
     if done.returncode:
-        said = (done.stderr.strip() or done.stdout.strip())[-2000:]
-        raise DevError(f"`{' '.join(words)}` ended with {done.returncode}: {said}")
+        output = done.stderr.strip() or done.stdout.strip()
+        if len(output) > 2 * _EXCERPT:  # Go prints the cause before its stack trace, and Python after it.
+            output = f"{output[:_EXCERPT]}\n[...]\n{output[-_EXCERPT:]}"
+        raise DevError(f"`{' '.join(words)}` ended with {done.returncode}: {output}")
     return done.stdout
 
 
