@@ -70,6 +70,14 @@ def _missing_prerequisite(error: BaseException | None) -> str:
     return error.prerequisite if error else ""
 
 
+def _cause(report: pytest.TestReport) -> str:
+    crash = getattr(report.longrepr, "reprcrash", None)
+    if crash is None or not report.failed:
+        return ""
+    first_line = crash.message.partition("\n")[0]
+    return f"{Path(crash.path).name}:{crash.lineno}: {first_line:.300}"
+
+
 class Recorder:
     """Appends results to a file, which stays valid when the run is killed."""
 
@@ -79,7 +87,7 @@ class Recorder:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.when == "call" or not report.passed:
             retryable, missing = getattr(report, "retryable", False), getattr(report, "missing", "")
-            self._append(Report(report.nodeid, report.outcome, retryable, missing))
+            self._append(Report(report.nodeid, report.outcome, retryable, missing, _cause(report)))
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if not report.passed:

@@ -18,6 +18,7 @@ class Report:
     outcome: str  # passed, failed or skipped
     retryable: bool = False
     missing: str = ""  # why it was skipped; set only in a run without root
+    cause: str = ""  # where it failed, and the first line of the error
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,7 @@ class Summary:
     left_out: list[str] = field(default_factory=list)  # areas or stages, each with the reason
     missing: list[str] = field(default_factory=list)  # the folder and the reason of each test that was left out
     not_run: list[str] = field(default_factory=list)  # stages that need a missing prerequisite, each with the reason
+    causes: list[str] = field(default_factory=list, compare=False)  # repeated at the end, as CI truncates long logs
 
     def __add__(self, other: Summary) -> Summary:
         return Summary(*(mine + theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
@@ -39,6 +41,7 @@ class Summary:
         """Return the closing lines. The last one is `N passed, N failed, N skipped`."""
         lines = [f"left out: {entry}" for entry in (*self.left_out, *self.not_run)]
         lines += [f"left out: {count} of the tests in {what}" for what, count in sorted(Counter(self.missing).items())]
+        lines += [f"cause: {entry}" for entry in self.causes]
         lines += [f"retried: {test} ({'failed' if test in self.failed else 'passed'})" for test in self.retried]
         lines += [f"FAILED: {test}" for test in self.failed]
         lines.append(f"{len(self.retried)} retried")
@@ -57,7 +60,8 @@ def summarize(reports: Sequence[Report]) -> Summary:
     skipped = {r.test for r in reports if r.outcome == "skipped"} - failed
     passed = {r.test for r in reports} - failed - skipped
     missing = [f"{_folder(r.test)} ({r.missing})" for r in reports if r.missing and r.test in skipped]
-    return Summary(len(passed), len(skipped), sorted(failed), missing=missing)
+    causes = [f"{r.test}: {r.cause}" for r in reports if r.cause]
+    return Summary(len(passed), len(skipped), sorted(failed), missing=missing, causes=causes)
 
 
 def _folder(test: str) -> str:

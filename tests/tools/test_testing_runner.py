@@ -95,6 +95,12 @@ def test_the_last_line_is_the_sum(runner: Runner) -> None:
     assert total.format().splitlines()[-1] == "2 passed, 1 failed, 0 skipped"
 
 
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_summary_repeats_the_cause_of_a_failure(runner: Runner, workers: int) -> None:
+    summary = runner.run(pytest_stage(runner, "def test_rows(): raise ValueError('3 rows')", f"-n{workers}"))
+    assert f"test_it.py:{len(HEADER.splitlines()) + 1}: ValueError: 3 rows" in (Summary() + summary).format()
+
+
 def test_nothing_is_built_after_a_failed_static_check(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stages, "static_stages", lambda: [python_stage("raise SystemExit(1)")])
     monkeypatch.setattr(stages, "setup_stage", lambda _: python_stage("open('built', 'w').close()"))
