@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -13,11 +13,13 @@ from typing import Any, Literal
 
 import apsw
 
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite.database import check_length
+from matriarch.engines.sqlite.database import check_length, interrupt_on
 from matriarch.move.findings import Key
+from matriarch.move.page_check import check_table, check_table_with_placeholders
 from matriarch.move.values import InvalidText, LargeValue, invalid_utf8
 from matriarch.postgres.sql import quote
 
@@ -92,6 +94,7 @@ def _explain(error: apsw.Error, path: Path) -> MatriarchError:
 class Source:
     def __init__(self, connection: apsw.Connection) -> None:
         self._connection = connection
+        self._interrupted = StopFlag()
         connection.set_busy_timeout(_BUSY_TIMEOUT_MILLISECONDS)
         connection.execute(f"PRAGMA cache_size = -{_CACHE_KIB}; BEGIN")
         self._data_version = self._value("PRAGMA data_version")  # This first read starts the snapshot.
@@ -99,6 +102,7 @@ class Source:
 
     def interrupt(self) -> None:
         """Abort the query that another thread is running."""
+        self._interrupted.set()
         self._connection.interrupt()
 
     def release_snapshot(self) -> bool:
@@ -115,10 +119,13 @@ class Source:
         virtual = {table.name for table in tables} - set(names)
         shadows = self.query("SELECT name FROM pragma_table_list WHERE type = 'shadow'")
         for name in names + [name for (name,) in shadows if name.rpartition("_")[0] in virtual]:
-            with suppress(apsw.SQLError):  # The table needs the application's own function or collation.
-                # Damage is reported first. Other results are about values, which the move checks against the target.
-                if self._value(f"PRAGMA quick_check({quote(name)})").startswith("*** in database"):
-                    raise apsw.CorruptError(f"table {name} or one of its indexes fails PRAGMA quick_check")
+            try:
+                check_table(self._connection, name)
+            except apsw.SQLError:
+                with closing(apsw.Connection(self._connection.filename, flags=apsw.SQLITE_OPEN_READONLY)) as separate:
+                    separate.set_busy_timeout(_BUSY_TIMEOUT_MILLISECONDS)
+                    interrupt_on(separate, self._interrupted)
+                    check_table_with_placeholders(separate, name)
 
     def read_tables(self) -> list[SourceTable]:
         listed = self.query(
