@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ast
 import contextlib
+import gc
 import os
 import signal
 from typing import TYPE_CHECKING
@@ -74,8 +76,22 @@ class Ended:
                 worker.channel.waitclose(FAREWELL)
 
 
+@contextlib.contextmanager
+def _garbage_collection_paused():
+    enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if enabled:
+            gc.enable()
+
+
 @pytest.hookimpl(trylast=True)  # the reporter has to be there
 def pytest_configure(config: pytest.Config) -> None:
+    # In Python 3.11.7, ast.parse raises SystemError if a finalizer formats a traceback meanwhile, because that parses
+    # too (CPython issue 106905). pytest and Hypothesis also call it, so a helper for our own calls is not enough.
+    ast.parse = _garbage_collection_paused()(ast.parse)
     config.pluginmanager.register(Ended(), "ended-by-a-signal")
     terminal = config.pluginmanager.get_plugin("terminalreporter")
     if isinstance(terminal, pytest.TerminalReporter):

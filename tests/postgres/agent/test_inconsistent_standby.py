@@ -120,10 +120,10 @@ async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
     """How far its WAL reaches after a start without upstream: by its own word, and by the files alone."""
     assert await member.server.lifecycle.stop("fast")
     await member.server.lifecycle.start_standby(None)
-    said = await member.server.following.vote_position()
+    reported = await member.server.following.vote_position()
     # The startup process wakes every 100 ms, so a second reading could find it busy.
     _, segment = await eventually(member.server.waldump.awaited_segment, "replay is idle")
-    return said, await member.server.waldump.find_end_of_wal(segment)
+    return reported, await member.server.waldump.find_end_of_wal(segment)
 
 
 async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> None:
@@ -138,17 +138,17 @@ async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> Non
         # The flush position can be a page boundary inside a later record, which recovery does not count.
         flushed = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
         await eventually(lambda flushed=flushed: _received(two, flushed), "it arrived")
-        said, found = await _both_words(two)
-        assert said == found, write
-        assert said.lsn >= end
+        reported, found = await _both_words(two)
+        assert reported == found, write
+        assert reported.lsn >= end
         await two.sql("CHECKPOINT")  # old files become the next ones, with their old pages
         await two.server.following.attach(two.upstream(one))
         await streaming(one, two)
     await dies_in_the_middle_of_a_record(one, two)
-    said, found = await _both_words(two)
-    assert said == found
+    reported, found = await _both_words(two)
+    assert reported == found
     await two.server.promotion.promote(TIMELINE)
     await two.sql("CREATE TABLE there (i int)", synchronous_commit="local")
-    said, found = await _both_words(two)
-    assert said == found
-    assert said.timeline == TIMELINE
+    reported, found = await _both_words(two)
+    assert reported == found
+    assert reported.timeline == TIMELINE

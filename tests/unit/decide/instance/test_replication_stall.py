@@ -85,7 +85,7 @@ class _Standby:
             peers=SimpleNamespace(post=away),
             kube=None,
             files=SimpleNamespace(repair_history=lambda: None),
-            env=SimpleNamespace(instance="orders-3", node="n"),
+            env=SimpleNamespace(instance="orders-3", node="n", pod_ip="192.0.2.3"),
         )
         instance.__dict__.update(more)
         self.instance = instance
