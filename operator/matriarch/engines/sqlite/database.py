@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
@@ -15,13 +14,11 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.engines.sqlite import wal_file
 from matriarch.postgres.sql import quote
 
 BUSY_TIMEOUT = 30.0  # seconds to wait for another connection's lock
 _STEPS_BETWEEN_POLLS = 100_000  # virtual machine instructions between two polls of the stop flag
-_WAL_HEADER_BYTES = 32
-_FRAME_HEADER_BYTES = 24  # It starts with the page number.
-_LOCK_PAGE_OFFSET = 1 << 30  # SQLite never writes this page.
 _SHADOW_SUFFIXES = frozenset(
     ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat")
 )
@@ -138,21 +135,10 @@ def check_integrity(connection: apsw.Connection, what: Path | str, *, quick: boo
 def check_length(connection: apsw.Connection, path: Path) -> None:
     """Raise Corrupt if the file is truncated: SQLite reads the missing part as zeros. Needs a read transaction."""
     size, page_size = path.stat().st_size, connection.pragma("page_size")
-    if size >= connection.pragma("page_count") * page_size:
-        return
+    missing = range(size // page_size + 1, connection.pragma("page_count") + 1)
     # The file lacks pages until a checkpoint has copied them from the WAL, and one may be running.
-    first_missing = size // page_size + 1
-    if size == _LOCK_PAGE_OFFSET:
-        first_missing += 1
-    if first_missing not in _pages_in_wal(path, page_size) and path.stat().st_size == size:
+    if missing and not wal_file.holds_pages(path, missing, page_size) and path.stat().st_size == size:
         raise _damaged(path, "the file is truncated")
-
-
-def _pages_in_wal(path: Path, page_size: int) -> Iterator[int]:
-    # SQLite holds no POSIX lock on the -wal file, so closing it here releases none.
-    with contextlib.suppress(FileNotFoundError), Path(f"{path.resolve()}-wal").open("rb", buffering=0) as wal:
-        for offset in range(_WAL_HEADER_BYTES, os.fstat(wal.fileno()).st_size, _FRAME_HEADER_BYTES + page_size):
-            yield int.from_bytes(os.pread(wal.fileno(), 4, offset))
 
 
 def _damaged(what: Path | str, fault: str) -> Corrupt:
