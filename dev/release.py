@@ -1,4 +1,4 @@
-"""Build the files of a release: `python -m dev.release --tag v0.4.0 --registry registry.example.com/matriarch`.
+"""Build the files of a release: `python -m dev.release --tag v0.5.0 --registry registry.example.com/matriarch`.
 
 They are the wheel, the chart, `install.yaml` and their checksums. The chart and `install.yaml` name the images in the
 given registry. The release workflow builds those images.

@@ -1,4 +1,4 @@
-# Builds and publishes a release from a tag such as v0.4.0. CONTRIBUTING.md lists the settings that it needs.
+# Builds and publishes a release from a tag such as v0.5.0. CONTRIBUTING.md lists the settings that it needs.
 # Every week it rebuilds the latest release's images with Debian's updates, and publishes them as VERSION-YYYYMMDD.
 name: Release
 
