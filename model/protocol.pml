@@ -2,8 +2,8 @@
  *
  * A set of guarded atomic actions per member; Spin tries every order of them. Between any two a member may crash, an
  * agent may restart, an answer may be lost, a write to the API server may land late, and a deposed primary may go on
- * for ever. What clocks add (readers) is reads.pml. docs/model.md says what is left
- * out. Letters with a number (S5, I3) are rules of docs/protocol.md and the scenarios behind them.
+ * for ever. What clocks add (readers) is reads.pml. docs/internals/model.md says what is left
+ * out. Letters with a number (S5, I3) are rules of docs/internals/protocol.md and the scenarios behind them.
  *
  * Bounds and parts come from the command line (model/configurations.py); M_… switches a mutant on.
  */

@@ -1,7 +1,7 @@
 """Deliberate data-loss bugs, patched into a test-only PostgreSQL image.
 
-The history tests must find lost writes with each of them (docs/faults.md). A patch replaces an exact snippet that
-occurs once in the package, so it follows its code from file to file and fails as soon as that code changes.
+The history tests must find lost writes with each of them (docs/internals/faults.md). A patch replaces an exact
+snippet that occurs once in the package, so it follows its code from file to file and fails when that code changes.
 """
 
 from __future__ import annotations

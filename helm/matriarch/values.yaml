@@ -41,7 +41,7 @@ rbac:
   aggregateClusterRoles: true
 
 admissionPolicies:
-  # Create the policies that enforce what RBAC cannot; see docs/security.md. They are omitted if watchNamespace is set.
+  # Create the policies that enforce what RBAC cannot; see docs/cluster/security.md. They are omitted if watchNamespace is set.
   create: true
   # Warn or Deny, when a DatabaseRole, SearchIndex or Import names a Secret that its author may not read. Deny is recommended.
   secretReferences: Warn

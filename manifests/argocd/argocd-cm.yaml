@@ -3,7 +3,7 @@
 data:
   resource.customizations.health.matriarch.dev_DatabaseCluster: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -84,7 +84,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_Backup: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -165,7 +165,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_BackupSchedule: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -246,7 +246,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_Restore: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -327,7 +327,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_Migration: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -408,7 +408,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_MaintenanceSchedule: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -489,7 +489,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_DatabaseRole: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -570,7 +570,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_SearchIndex: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -651,7 +651,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_Database: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then
@@ -732,7 +732,7 @@ data:
     return health
   resource.customizations.health.matriarch.dev_Import: |
     -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
-    -- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+    -- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
     local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
     local status = obj.status
     if status == nil or status.observedGeneration ~= obj.metadata.generation then

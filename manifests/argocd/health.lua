@@ -1,5 +1,5 @@
 -- Argo CD health check for Matriarch's resources. It depends on conditions and generations, never on message text.
--- All kinds use the same script. docs/install.md explains how to add it to argocd-cm.
+-- All kinds use the same script. docs/cluster/install.md explains how to add it to argocd-cm.
 local health = { status = "Progressing", message = "The operator has not reconciled this resource yet" }
 local status = obj.status
 if status == nil or status.observedGeneration ~= obj.metadata.generation then

@@ -1,4 +1,4 @@
-# A database with a Valkey cache. The Secret cached-cache has REDIS_URL and ca.crt. See docs/cache.md.
+# A database with a Valkey cache. The Secret cached-cache has REDIS_URL and ca.crt. See docs/advanced/search.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,4 +1,4 @@
-# An own server certificate, own pg_hba rules and a locale. See docs/security.md for the cert-manager Certificate that
+# An own server certificate, own pg_hba rules and a locale. See docs/cluster/security.md for the cert-manager Certificate that
 # writes the Secret. Until that Secret exists, clients see the operator's certificate.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

@@ -1,4 +1,4 @@
-# Backups and WAL archiving to Azure Blob Storage. The credential is in secret-azure.yaml. See docs/stores.md, "Azure
+# Backups and WAL archiving to Azure Blob Storage. The credential is in secret-azure.yaml. See docs/backup/stores.md, "Azure
 # Blob Storage", for workload identity and limits.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

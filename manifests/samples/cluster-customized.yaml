@@ -1,5 +1,5 @@
 # A cluster with its own labels, a load balancer, an egress proxy and a sidecar, for a namespace with a ResourceQuota.
-# See docs/customization.md.
+# See docs/cluster/production.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

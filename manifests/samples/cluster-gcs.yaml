@@ -1,5 +1,5 @@
 # Backups and WAL archiving to Google Cloud Storage. The credentials are in secret-gcs.yaml; omit `credentials` on GKE
-# with Workload Identity. See docs/stores.md, "Google Cloud Storage", for features and limits.
+# with Workload Identity. See docs/backup/stores.md, "Google Cloud Storage", for features and limits.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

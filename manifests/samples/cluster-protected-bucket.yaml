@@ -1,7 +1,7 @@
 # Backups that cannot be destroyed from inside this Kubernetes cluster. The bucket locks every object, and only the
 # retention and WAL expiry Jobs get credentials that can delete. The bucket must have been created with object lock.
 # Lock objects for longer than retention keeps them, and add a lifecycle rule for noncurrent versions. See
-# docs/stores.md, "S3 permissions", for what each identity needs.
+# docs/backup/stores.md, "S3 permissions", for what each identity needs.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,7 +1,7 @@
 # A replica cluster that follows `orders` from another site and needs access only to its bucket. `orders` must archive
 # its WAL and take physical backups to that store. The Secret `orders-backup-key` is a copy of the source's. If you set
 # `host` and `secret` as well as `archive`, the cluster streams from the source and falls back to the archive. See
-# docs/disaster-recovery.md.
+# docs/backup/second-site.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
 # A replica cluster that follows `orders` from another site. It is read-only until it is promoted. The Secret is a copy
-# of the source's `orders-replica-tls`. See docs/disaster-recovery.md.
+# of the source's `orders-replica-tls`. See docs/backup/second-site.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

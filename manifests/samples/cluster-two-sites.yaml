@@ -1,5 +1,5 @@
 # The primary site of a pair that `matriarch site switchover` can exchange. The other site has the same objects, with
-# `enabled: true` and this site's address as `host` and `externalName`. See docs/regions.md.
+# `enabled: true` and this site's address as `host` and `externalName`. See docs/backup/second-site.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

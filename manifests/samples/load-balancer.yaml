@@ -1,5 +1,5 @@
 # A load balancer for clients outside Kubernetes. It routes to the primary, and to the new primary a few seconds after a
-# failover. See docs/connect.md, "From outside Kubernetes".
+# failover. See docs/cluster/connect.md, "From outside Kubernetes".
 apiVersion: v1
 kind: Service
 metadata:

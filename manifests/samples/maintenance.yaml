@@ -1,4 +1,4 @@
-# Daily, weekly, monthly and quarterly maintenance of the cluster `orders`. See docs/maintenance.md.
+# Daily, weekly, monthly and quarterly maintenance of the cluster `orders`. See docs/diagnose/maintenance.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: MaintenanceSchedule
 metadata:

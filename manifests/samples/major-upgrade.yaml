@@ -1,6 +1,6 @@
 # An in-place upgrade to PostgreSQL 18. Apply this file, and when the cluster is ready:
 #   kubectl patch dbc inventory --type merge -p '{"spec": {"version": "18"}}'
-# See docs/major-upgrades.md. The credentials are in secret-s3.yaml.
+# See docs/cluster/versions.md. The credentials are in secret-s3.yaml.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

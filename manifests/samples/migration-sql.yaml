@@ -16,7 +16,7 @@ metadata:
   name: reports
 spec:
   cluster: orders
-  tool: sql  # also for the files of Drizzle, goose, Flyway and others; see docs/migration-tools.md
+  tool: sql  # also for the files of Drizzle, goose, Flyway and others; see docs/schema/tools.md
   source:
     configMap:
       name: reports-schema

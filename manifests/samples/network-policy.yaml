@@ -1,6 +1,6 @@
 # NetworkPolicies for a namespace that denies ingress by default. They allow the traffic that the namespace's clusters
 # need, and their clients. They assume that the operator runs in matriarch-system, and Prometheus in monitoring.
-# docs/install.md, "Network policies", lists all connections, including egress.
+# docs/cluster/install.md, "Network policies", lists all connections, including egress.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-# A cluster of PostgreSQL 18. It needs the image postgres-18; see docs/postgresql-versions.md.
+# A cluster of PostgreSQL 18. It needs the image postgres-18; see docs/cluster/versions.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

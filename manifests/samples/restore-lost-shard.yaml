@@ -1,4 +1,4 @@
-# Restore one shard whose volumes are gone. The other members keep their data. See docs/member-recovery.md.
+# Restore one shard whose volumes are gone. The other members keep their data. See docs/advanced/members.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:

@@ -1,4 +1,4 @@
-# Restore a whole sharded or multi-primary cluster from its store and its key alone. See docs/member-recovery.md.
+# Restore a whole sharded or multi-primary cluster from its store and its key alone. See docs/advanced/members.md.
 # The store has the cluster's spec, but not its BackupSchedules, so apply those again.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore

@@ -1,4 +1,4 @@
-# Roles for the cluster `orders`. Each gets a Secret <name>-credentials. See docs/roles.md.
+# Roles for the cluster `orders`. Each gets a Secret <name>-credentials. See docs/cluster/roles.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseRole
 metadata:

@@ -1,4 +1,4 @@
-# Keeps the index `projects` in step with CodePal's table Project in the cluster `orders`. See docs/search.md.
+# Keeps the index `projects` in step with CodePal's table Project in the cluster `orders`. See docs/advanced/search.md.
 #   kubectl create secret generic search-login --from-literal=username=sync --from-literal=password=PASSWORD
 #   kubectl create secret generic search-ca --from-file=ca.crt
 apiVersion: matriarch.dev/v1alpha1

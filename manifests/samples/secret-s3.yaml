@@ -1,4 +1,4 @@
-# Credentials for the bucket; see docs/stores.md, "S3 permissions". Fill them in, and either keep this Secret out of Git
+# Credentials for the bucket; see docs/backup/stores.md, "S3 permissions". Fill them in, and either keep this Secret out of Git
 # or encrypt it.
 apiVersion: v1
 kind: Secret

@@ -1,5 +1,5 @@
 # CodePal on two shards with Citus. Projects and their rows are sharded, and all other tables are copied to every shard.
-# The image must have Citus; see docs/citus.md. Deploy the schema with a Migration for the cluster `projects`.
+# The image must have Citus; see docs/advanced/shards.md. Deploy the schema with a Migration for the cluster `projects`.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
 # The CodePal application on two shards. A project, its members and its files share a shard. Users and sessions are
-# reference tables. See docs/sharding.md. Create the ConfigMap from the root of this repository:
+# reference tables. See docs/advanced/shards.md. Create the ConfigMap from the root of this repository:
 #   kubectl create configmap codepal-migrations $(for m in dev/codepal/migrations/*/; do
 #     echo --from-file=$(basename $m).sql=${m}migration.sql; done)
 apiVersion: matriarch.dev/v1alpha1

@@ -40,7 +40,7 @@ PRISMA_ADAPTER = """
     const {PrismaPg} = require("@prisma/adapter-pg"), ca = fs.readFileSync("exchange/ca.crt", "utf8");
     new PrismaPg({connectionString: process.env.DATABASE_URL, ssl: {ca}}).connect()
         .then((adapter) => adapter.underlyingDriver().query(process.argv[1]).finally(() => adapter.dispose()));
-"""  # as in docs/connect.md, which needs no variable for TLS
+"""  # as in docs/cluster/connect.md, which needs no variable for TLS
 WITHOUT_TLS_VARIABLES = ("env", "-u", "PGSSLMODE", "-u", "NODE_EXTRA_CA_CERTS")
 # A role sees its own session in pg_stat_ssl only as the login, and a session without TLS divides by zero.
 REQUIRE_TLS = "SET ROLE NONE; SELECT 1 / count(*) FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND ssl; RESET ROLE;"

@@ -41,4 +41,4 @@ def test_each_event_of_the_table_is_in_the_model() -> None:
 
 
 def test_the_page_shows_the_table() -> None:
-    assert table() in (HERE.parent / "docs" / "model.md").read_text()
+    assert table() in (HERE.parent / "docs/internals/model.md").read_text()

@@ -18,7 +18,7 @@ RESTARTS = "MatriarchControllerRestarts"
 OLD = {"job": "matriarch", "pod": "matriarch-a"}
 NEW = {"job": "matriarch", "pod": "matriarch-b"}
 """What a scrape adds: the labels of the Pod that was asked."""
-_ROW = re.compile(r"\| \[(\w+)\]\(runbooks/(\w+)\.md\) \| (\w+) \| (at once|\d+[mh]) \| .+ \|")
+_ROW = re.compile(r"\| \[(\w+)\]\(\.\./runbooks/(\w+)\.md\) \| (\w+) \| (at once|\d+[mh]) \| .+ \|")
 
 Figures = Mapping[str, Value | None]
 
@@ -43,7 +43,7 @@ def test_each_alert_has_a_case_and_stands_once() -> None:
 
 
 def test_the_page_of_alerts_is_right() -> None:
-    rows = _ROW.findall((PROJECT / "docs/alerts.md").read_text())
+    rows = _ROW.findall((PROJECT / "docs/diagnose/alerts.md").read_text())
     shipped = [(r.alert, r.alert, r.spec["labels"]["severity"], r.spec.get("for", "at once")) for r in rules()]
     assert sorted(rows) == sorted(shipped)
 

@@ -1,4 +1,4 @@
-"""The status that an agent reports to the controller and its peers: InstanceStatus in `docs/architecture.md`."""
+"""The status that an agent reports to the controller and its peers. See `docs/internals/architecture.md`."""
 
 from __future__ import annotations
 

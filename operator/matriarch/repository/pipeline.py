@@ -1,7 +1,7 @@
 """Stream SQL text or a SQLite file into a stored object (compress, encrypt, hash, upload) and back.
 
-Memory is bounded by the upload's parts and a few chunks, whatever the size of the database (docs/backup.md). The
-decrypted stream is one plain gzip member, so standard tools can read it.
+Memory is bounded by the upload's parts and a few chunks, whatever the size of the database (docs/backup/backups.md).
+The decrypted stream is one plain gzip member, so standard tools can read it.
 
 The stored object has a SHA-256 and an authenticated envelope, against store faults and tampering. The text has its own
 digest, against faults between the server and the store: a SHA-256 over the big-endian CRC-32 of each MiB. A SHA-256 of

@@ -1,4 +1,4 @@
-"""Build the ConfigMap that gives the agents the spec, with all defaults filled in (docs/architecture.md)."""
+"""Build the ConfigMap that gives the agents the spec, with all defaults filled in (docs/internals/architecture.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Build the Pod of one instance (docs/architecture.md, "A database pod").
+"""Build the Pod of one instance (docs/internals/architecture.md, "A database pod").
 
 An annotation holds a hash of the desired Pod. If it differs from the running Pod's, the rolling update replaces that
 Pod. Values that are not part of the desired state, such as the PVC's UID, are therefore left out of the hash.

@@ -151,7 +151,7 @@ async def test_labels_that_somebody_took_from_ours_come_back(cluster_world: Clus
 
 
 async def test_the_copy_of_a_source_of_the_same_name_is_the_user_s(cluster_world: ClusterWorld) -> None:
-    """As docs/disaster-recovery.md says to copy it: without labels and owner."""
+    """As docs/backup/second-site.md says to copy it: without labels and owner."""
     made = await make(cluster_world, "Secret", "orders-replica-tls")
     source = {"host": "orders-rw.prod.svc", "secret": {"name": "orders-replica-tls"}}
     await cluster_world.create(replica={"enabled": True, "source": source})

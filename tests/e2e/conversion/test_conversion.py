@@ -67,7 +67,7 @@ def verified_url(cluster, key, folder):
 
 
 def migrate_django(cluster, site, app, migration):
-    """Follow "Django" in docs/conversion.md."""
+    """Follow "Django" in docs/advanced/members.md."""
     kubectl, namespace = cluster.kubectl, cluster.namespace
     data = {"0001_baseline.sql": "SELECT 1;", "0002_next.sql": site.manage("sqlmigrate", app, migration)}
     files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": data}

@@ -1,6 +1,6 @@
 """A cluster whose backups and WAL go to Google Cloud Storage, and what a Restore brings back from there.
 
-The server is an emulator: Google's own is never asked (docs/backup.md).
+The server is an emulator: Google's own is never asked (docs/backup/backups.md).
 """
 
 from __future__ import annotations

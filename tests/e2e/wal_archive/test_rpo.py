@@ -16,7 +16,7 @@ from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 
 BUCKET = "rpo"
-PROMISED = 60.0  # seconds: docs/backup.md
+PROMISED = 60.0  # seconds: docs/backup/backups.md
 LOOKS_BEHIND = 15.0  # seconds that the status may lag behind the store: the archiver reports, the operator asks
 ROUNDS = 3
 WRITE_PAUSE = 0.5  # seconds between inserts of 0.6 MB; without a pause they fill the 1 GiB volume in 90 s

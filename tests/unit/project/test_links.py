@@ -69,7 +69,7 @@ def test_no_link_or_cited_page_is_broken() -> None:
         for name in list_files()
         if name.endswith(".md") or (Path(name).suffix in SOURCE_SUFFIXES and not name.startswith(NOT_CHECKED))
     ]
-    assert {"README.md", "docs/alerts.md", "manifests/monitoring/backups.yaml"} <= set(names)
+    assert {"README.md", "docs/diagnose/alerts.md", "manifests/monitoring/backups.yaml"} <= set(names)
     assert [f"{name}: {link}" for name in names for link in broken_references(PROJECT, name)] == []
 
 

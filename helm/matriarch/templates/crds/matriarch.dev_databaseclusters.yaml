@@ -2377,7 +2377,7 @@ spec:
                       - message: 'a key is invalid: use the form example.com/team'
                         rule: (!has(self.labels) || self.labels.all(k, k.matches('^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
                           && (!has(self.annotations) || self.annotations.all(k, k.matches('^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))
-                      - message: 'a key is reserved (see docs/customization.md): remove it'
+                      - message: 'a key is reserved (see docs/cluster/production.md): remove it'
                         rule: (!has(self.labels) || self.labels.all(k, !k.matches('^((matriarch.dev|batch.kubernetes.io)/.*|app.kubernetes.io/(name|instance|component|managed-by)|sidecar.istio.io/inject|istio.io/dataplane-mode|pod-template-hash|job-name|controller-uid)$')))
                           && (!has(self.annotations) || self.annotations.all(k, !k.matches('^(matriarch.dev/|linkerd.io/inject$|argocd.argoproj.io/sync-options|(pv|volume|volume.beta).kubernetes.io/|.*security.(alpha|beta).kubernetes.io/|k8s.v1.cni.cncf.io/)')))
                     properties:

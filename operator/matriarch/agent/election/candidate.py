@@ -1,7 +1,7 @@
 """The candidate's side of an election, from suspecting the primary to the compare-and-swap of the Lease.
 
 An election can be aborted at any point and restarted by any voter. Promises are idempotent and not tied to a candidate,
-and only the swap decides the outcome. See `docs/protocol.md`, steps 1 to 6.
+and only the swap decides the outcome. See `docs/internals/protocol.md`, steps 1 to 6.
 """
 
 from __future__ import annotations

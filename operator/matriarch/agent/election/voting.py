@@ -1,7 +1,8 @@
 """The voter's side of an election: the pre-vote and the promise.
 
 A promise takes effect before it is sent. It is written to disk, applied in the heartbeat process, and enforced in
-PostgreSQL, whose WAL receiver is confirmed to have exited. See `docs/protocol.md`, steps 3 and 4, and S4, L2, L10.
+PostgreSQL, whose WAL receiver is confirmed to have exited. See `docs/internals/protocol.md`, steps 3 and 4,
+and S4, L2, L10.
 """
 
 from __future__ import annotations

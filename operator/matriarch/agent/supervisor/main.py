@@ -8,7 +8,7 @@ a restart back-off.
     locking ──taken──▶ running ──deadline──▶ ending ──none left──▶ locking …
                           └──SIGTERM: the agent finishes or times out──▶ ending ──none left──▶ exit 0
 
-The messages are described in `docs/architecture.md`, and the protocol in `docs/protocol.md`.
+The messages are described in `docs/internals/architecture.md`, and the protocol in `docs/internals/protocol.md`.
 """
 
 from __future__ import annotations

@@ -52,5 +52,5 @@ class MetadataEntry(Model):
 
     rules: ClassVar[tuple[Rule, ...]] = (
         _key_rule(dict.fromkeys(_RESERVED, _KEY), "a key is invalid: use the form example.com/team", must_match=True),
-        _key_rule(_RESERVED, "a key is reserved (see docs/customization.md): remove it", must_match=False),
+        _key_rule(_RESERVED, "a key is reserved (see docs/cluster/production.md): remove it", must_match=False),
     )

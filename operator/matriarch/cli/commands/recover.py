@@ -133,6 +133,6 @@ def _read_restore_spec(file: Path) -> dict[str, Any]:
     spec = specs[0] if len(specs) == 1 and isinstance(specs[0], dict) else {}
     store = spec["source"].get("store") if isinstance(spec.get("source"), dict) else None
     if not all(isinstance(part, dict) for part in (store, spec.get("target", {}), spec.get("recoveryTarget", {}))):
-        usage(f"{file} must contain one Restore with spec.source.store, as shown in docs/restore.md.")
+        usage(f"{file} must contain one Restore with spec.source.store, as shown in docs/backup/restore.md.")
     # YAML reads an unquoted time as a datetime.
     return dict(json.loads(json.dumps(spec, default=lambda value: to_rfc3339(str(value)))))

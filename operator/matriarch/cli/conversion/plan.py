@@ -65,7 +65,7 @@ def plan_conversion(
             obstacles.append("The superuser owns the database. Give it and its tables to the application's role.")
         notes.append("A URL does not show the cluster's spec. Other databases on this server were not checked.")
         if options.backup is None:
-            notes.append("Set the Restore's source to a backup of only this database; see docs/conversion.md.")
+            notes.append("Set the Restore's source to a backup of only this database; see docs/advanced/members.md.")
     else:
         notes += ["spec.services is left out. Expose the new Services afterwards."] * ("services" in source["spec"])
         notes += [f"{d['kind']} {d['metadata']['name']} stays with {name}. {DEPENDANTS[d['kind']]}" for d in dependants]

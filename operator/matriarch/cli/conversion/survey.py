@@ -21,10 +21,11 @@ SELECT datname, pg_catalog.pg_get_userbyid(datdba) AS owner, pg_catalog.pg_datab
 """
 _ENGINE_NOTES = {
     "pglogical": "Give the application the key home-uri of the new Secret. Only the home writer may change tables with "
-    "a second unique key, and only a Migration may change the schema. See docs/home-writer.md.",
+    "a second unique key, and only a Migration may change the schema. See docs/advanced/writers.md.",
     "fdw": "With fdw, a transaction writes to one shard, and some statements fail. The application's queries were not "
-    "checked: read docs/sharding.md, and test it on a converted copy.",
-    "citus": "The application's queries were not checked: read docs/citus.md, and test it on a converted copy.",
+    "checked: read docs/advanced/shards.md, and test it on a converted copy.",
+    "citus": "The application's queries were not checked: read docs/advanced/shards.md, and test it on a "
+    "converted copy.",
 }
 
 
@@ -96,7 +97,9 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         root = topology.tables[0]
         notes.append(f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them.")
     if topology.engine == "citus" and available != "citus" and options.image is None:
-        obstacles.append("The source has no Citus. Name an image that has it with --image; see docs/citus.md.")
+        obstacles.append(
+            "The source has no Citus. Name an image that has it with --image; see docs/advanced/shards.md."
+        )
     locale = {"encoding": database["encoding"]} if database["encoding"] != "UTF8" else {}
     if database["provider"] == "i":
         locale |= {"localeProvider": "icu", "locale": database["locale"]}

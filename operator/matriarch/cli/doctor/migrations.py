@@ -95,7 +95,7 @@ def _rollback_check(facts: MigrationFacts) -> Check:
         return Check("rollback", "warn", detail, "Look for it with `matriarch backups NAME`.")
     if facts.backup is not None and facts.restore_obstacle:
         detail = f"This role cannot return to {facts.backup}, because {facts.restore_obstacle}."
-        return Check("rollback", "warn", detail, "See docs/hosted.md, or use the provider's backups.")
+        return Check("rollback", "warn", detail, "See docs/local/postgresql.md, or use the provider's backups.")
     if facts.backup is not None:
         return Check("rollback", "pass", f"`matriarch restore` can return to {facts.backup}.")
     destructive = facts.history.destructive if facts.history else ()

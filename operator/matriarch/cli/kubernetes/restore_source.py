@@ -18,7 +18,7 @@ from matriarch.repository.records import Record, status
 
 _IN_THE_STORE = (
     "The store may have physical backups whose Backup resources are gone: a Restore with source.store finds them "
-    "(docs/restore.md)."
+    "(docs/backup/restore.md)."
 )
 
 

@@ -65,7 +65,7 @@ def translate_replication(cluster: str, settings: Settings) -> Object:
         if left_out := [name for name in node if name not in ("id", "role", "priority")]:
             untranslated.append(
                 f"REPLICATION_NODES: {', '.join(map(quoted, left_out))} of node {quoted(str(node.get('id', '')))}. "
-                f"It becomes the new instance {instance}; no data is copied from it (see docs/import.md)."
+                f"It becomes the new instance {instance}; no data is copied from it (see docs/cluster/import.md)."
             )
     if priorities := _priorities(instances):
         replication["priorities"] = priorities
@@ -86,7 +86,9 @@ def _members(mode: str, settings: Settings) -> Object:
             "REPLICATION_NODES: hosts, priorities and slaves. Every member is new, and has `instances` instances."
         )
     if mode == "sharded":
-        notes.defaulted.append("No table is sharded yet: list them in replication.sharded.tables (docs/sharding.md).")
+        notes.defaulted.append(
+            "No table is sharded yet: list them in replication.sharded.tables (docs/advanced/shards.md)."
+        )
         return {"sharded": {"shards": count}}
     if count > _MAX_WRITERS:
         raise bad_value(f"REPLICATION_NODES has {count} masters, but at most {_MAX_WRITERS} are supported.")

@@ -99,7 +99,7 @@ def _gcs(text: str, endpoint: str | None) -> GcsStore:
         raise Refused(f"{text} has no bucket name. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
     if "as-of" in parse_qs(parts.query, keep_blank_values=True):
         raise Refused(
-            "as-of is supported only for S3 buckets. Omit it, and see docs/stores.md for how to recover "
+            "as-of is supported only for S3 buckets. Omit it, and see docs/backup/stores.md for how to recover "
             "deleted objects in Google Cloud Storage.",
             reason=Reason.BAD_SPEC,
         )
@@ -182,7 +182,7 @@ def backup(
     if directory and NATIVE is None:
         note(
             "warning: This installation lacks the C library of the image, so large tables are not read in parallel. "
-            "The backup is complete all the same. See docs/install.md."
+            "The backup is complete all the same. See docs/cluster/install.md."
         )
     stop, tracker = start_tracking(max_rate)
 

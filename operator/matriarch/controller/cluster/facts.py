@@ -189,7 +189,7 @@ def pooler(obj: Object) -> Pooler:
 
 
 def agent(answer: Object) -> Agent:
-    """Parse an agent's InstanceStatus (docs/architecture.md). Fields that an older agent omits get neutral defaults."""
+    """Parse an agent's InstanceStatus. Fields that an older agent omits get neutral defaults."""
     switchover = answer.get("switchover") or {}
     pending = answer.get("pending_restart") or {}
     fault, disk = answer.get("illness") or {}, answer.get("disk") or {}

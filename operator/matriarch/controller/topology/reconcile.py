@@ -90,7 +90,10 @@ async def _choose_engine(view: TopologyView, journal: StoredJournal, env: Env) -
             has_citus = await session.fetchval("SELECT true FROM pg_available_extensions WHERE name = 'citus'")
         if requested == "citus" and not has_citus:
             await _write_members(view, journal, env)  # so that a corrected `image` reaches the coordinator
-            message = "The image has no Citus. Set spec.image to one that has it (docs/citus.md), or use engine fdw."
+            message = (
+                "The image has no Citus. Set spec.image to one that has it (docs/advanced/shards.md), "
+                "or use engine fdw."
+            )
             raise Refused(message, reason="ExtensionMissing")
         requested = "citus" if has_citus else "fdw"
     journal.state["engine"] = requested

@@ -122,7 +122,7 @@ def check_key_ids(needed: Mapping[str, int], present: Set[str]) -> Condition | N
     message = (
         f"Some backups cannot be decrypted with any available key: {texts}. A Secret's content was replaced, "
         "or another writer created them. Retention does not count them. If you have the old key, `matriarch "
-        "keys rotate` makes them readable with the new one (docs/encryption.md, Rotate a key). Otherwise, "
+        "keys rotate` makes them readable with the new one (docs/backup/stores.md, Rotate a key). Otherwise, "
         "delete them if you no longer need them."
     )
     return Condition(TYPE, "False", "KeyReplaced", message)

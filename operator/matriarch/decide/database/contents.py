@@ -144,7 +144,7 @@ def _extension_obstacle(
 
 def _missing_extension_hint(name: str) -> str:
     if name in IMAGE_EXTENSIONS:
-        return "Matriarch's current images have it (docs/postgresql-versions.md)."
+        return "Matriarch's current images have it (docs/cluster/versions.md)."
     return "Its name in PostgreSQL is vector." if name == "pgvector" else "Correct the name, or use another image."
 
 

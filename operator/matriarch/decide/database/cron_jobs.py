@@ -46,7 +46,7 @@ def cron_warnings(jobs: Iterable[CronJob], definitions: Mapping[str, str], polic
     message = (
         f"These pg_cron jobs set no tenant, so they succeed without seeing the rows that policies hide: "
         f"{listed(found)}. Set the tenant in the job, schedule it as a DatabaseRole with bypassRowSecurity, or delete "
-        "old rows with a MaintenanceSchedule (docs/row-security.md#scheduled-jobs)."
+        "old rows with a MaintenanceSchedule (docs/advanced/row-security.md#scheduled-jobs)."
     )
     return [Condition("CronJobsSeeRows", "False", "FilteredByPolicy", message)]
 

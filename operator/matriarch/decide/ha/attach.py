@@ -48,7 +48,7 @@ class AttachDecision:
 
 
 def verdict(f: AttachFacts) -> AttachDecision:
-    """Return the standby's next action towards the Lease holder. See step 9, S3 and I3 in `docs/protocol.md`."""
+    """Return the standby's next action towards the Lease holder (step 9, S3, I3 in `docs/internals/protocol.md`)."""
     lease = f.lease
     if f.promised > lease.epoch and lease.mode != "follow":  # in mode `follow`, any promise predates the mode
         return AttachDecision("wait", f"epoch {f.promised} is promised, but the Lease is at {lease.epoch}")

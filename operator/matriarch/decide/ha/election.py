@@ -4,8 +4,8 @@ In mode `quorum`, write safety does not depend on clocks. A candidate collects e
 streaming from older epochs, and the voter with the most WAL takes the Lease by compare-and-swap. Clocks only bound
 stale reads. All timestamps are boot-time nanoseconds of one machine: machines exchange durations, never timestamps.
 
-The rules are specified in `docs/protocol.md`. A label made of S, L or T and a number names the failure scenario that a
-rule prevents.
+The rules are specified in `docs/internals/protocol.md`. A label made of S, L or T and a number names the failure
+scenario that a rule prevents.
 """
 
 from __future__ import annotations

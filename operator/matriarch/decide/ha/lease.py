@@ -2,7 +2,7 @@
 
 One object per cluster holds everything that determines leadership, so a single compare-and-swap covers both a takeover
 and a change of voters. `decide/ha/lease_changes.py` lists the allowed changes. The invariants I1, I2, I6 and I8 are
-defined in `docs/protocol.md`.
+defined in `docs/internals/protocol.md`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The allowed changes to the Lease.
 
 Each function returns the state that a compare-and-swap then writes. None of them uses a clock or the network. The
-invariants I1, I2, I6 and I8 are defined in `docs/protocol.md`.
+invariants I1, I2, I6 and I8 are defined in `docs/internals/protocol.md`.
 
     epoch 0 ── bootstrapped ──▶ epoch 1 ── voters_set, opened_set, history_recorded … (same epoch)
         any epoch e ── taken_over / complete_switchover / reclaimed ──▶ an epoch above every known promise

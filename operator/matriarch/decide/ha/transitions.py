@@ -1,9 +1,9 @@
-"""The protocol's state transitions, in one table for the agent's log, the model, log replay and docs/model.md.
+"""The protocol's state transitions, in one table for the agent's log, the model, log replay and the manual.
 
 There are two kinds. The Lease changes by compare-and-swap, and `lease_event` either names the transition or rejects it
 as illegal. A member changes its promise, its fenced epoch or the role of its PostgreSQL, and `EVENTS` lists the allowed
 roles before and after. The agent logs each transition as one line (`render`, `parse`), so that `python -m model.replay`
-can check the logs of a run against the table. Pure. The rules are specified in `docs/protocol.md`.
+can check the logs of a run against the table. Pure. The rules are specified in `docs/internals/protocol.md`.
 """
 
 from __future__ import annotations
@@ -462,7 +462,7 @@ def parse(text: str) -> LoggedTransition:
 
 
 def table() -> str:
-    """Return the table as Markdown, for docs/model.md."""
+    """Return the table as Markdown, for docs/internals/model.md."""
     rows = ["| event | from | to | rule | in the model |", "|---|---|---|---|---|"]
     for e in EVENTS.values():
         before, after = (", ".join(sorted(r)) if r != _RUNS and r != _ALL else "any" for r in (e.before, e.after))

@@ -2,8 +2,8 @@
 
 The primary asks for the next change, carries out its steps in the order that `STEPS` gives, and asks again. Each change
 updates both the Lease and PostgreSQL, and the update that would be unsafe on its own comes last. At every instant, each
-set that can acknowledge therefore intersects each set that can elect (I2, I7). See `docs/protocol.md`. Patroni's quorum
-commit is based on the same idea.
+set that can acknowledge therefore intersects each set that can elect (I2, I7). See `docs/internals/protocol.md`.
+Patroni's quorum commit is based on the same idea.
 """
 
 from __future__ import annotations

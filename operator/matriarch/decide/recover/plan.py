@@ -67,7 +67,7 @@ def _check(request: Request, diagnosis: Diagnosis) -> None:
         if not diagnosis.backups and request.restore_spec is None:
             raise Refused(
                 f"This namespace has no DatabaseCluster {name} and no good Backup of it. Check the name, or give "
-                "--restore-file to restore from a store (docs/recover.md).",
+                "--restore-file to restore from a store (docs/backup/emergencies.md).",
                 reason="NotFound",
             )
         return
@@ -81,7 +81,7 @@ def _check(request: Request, diagnosis: Diagnosis) -> None:
     if cluster.replica_of and request.scenario is not Scenario.SITE:
         raise Refused(
             f"{name} is a replica cluster of {cluster.replica_of}. Recover that source, promote {name} with --scenario "
-            "site, or re-clone it (docs/disaster-recovery.md).",
+            "site, or re-clone it (docs/backup/second-site.md).",
             reason="ReplicaCluster",
         )
     if cluster.hibernated and request.scenario is Scenario.HARDWARE:

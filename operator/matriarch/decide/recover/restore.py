@@ -20,7 +20,7 @@ def restore_step(request: Request, diagnosis: Diagnosis) -> Step:
         raise Refused(
             f"{request.cluster} is a member of {parent}, and would not match the other members after a restore. "
             f"Restore a backup of the whole cluster instead; see `matriarch backups {parent}`. A lost shard can "
-            "be restored alone (docs/member-recovery.md).",
+            "be restored alone (docs/advanced/members.md).",
             reason="UnsupportedByTopology",
         )
     target = _destination(request, diagnosis)
@@ -90,7 +90,7 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     when = f" from before {before.isoformat()}" if before else ""
     raise Refused(
         f"{request.cluster} has no good Backup{named}{when} in this namespace; see `matriarch backups "
-        f"{request.cluster}`. To restore straight from a store, give --restore-file (docs/recover.md).",
+        f"{request.cluster}`. To restore straight from a store, give --restore-file (docs/backup/emergencies.md).",
         reason="BackupNotFound",
     )
 

@@ -1,1 +1,1 @@
-"""The security audit of a cluster's Kubernetes objects. See docs/audit.md."""
+"""The security audit of a cluster's Kubernetes objects. See docs/cluster/security.md."""

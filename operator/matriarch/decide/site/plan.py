@@ -29,7 +29,7 @@ def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
     if not source.has_source or not peer.trusts_successor:
         raise Refused(
             f"{old} is not prepared to follow {name}. Set its spec.replica.source to {name}, with a current copy of "
-            f"the Secret {name}-replica-tls (docs/regions.md).",
+            f"the Secret {name}-replica-tls (docs/backup/second-site.md).",
             reason="SourceNotPrepared",
         )
     if not source.demoted and not (source.available and source.ready):
@@ -74,7 +74,7 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
     last = f"after {cluster.last_commit}" if cluster.last_commit else f"that {name} has not received"
     follow_up = _follow_up(name, routed=bool(routing))
     if not at_peer:
-        follow_up += ("When the first site returns, demote it and redirect its clients (docs/regions.md).",)
+        follow_up += ("When the first site returns, demote it and redirect its clients (docs/backup/second-site.md).",)
     return Plan(
         findings=(
             f"{name} is a replica cluster of {cluster.replica_of}, and has no connection to it.",

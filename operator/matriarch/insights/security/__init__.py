@@ -1,1 +1,1 @@
-"""The security audit of a database. See docs/audit.md."""
+"""The security audit of a database. See docs/cluster/security.md."""

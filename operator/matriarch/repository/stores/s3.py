@@ -371,7 +371,7 @@ def _require_complete_page(page: T) -> T:
     return page
 
 
-PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup.md
+PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup/backups.md
 MAX_PARTS = 10_000
 IN_FLIGHT = 2  # parts being sent while the next one fills
 ROOM = 144 << 20  # total bytes of parts in memory; the larger parts of large backups are sent one at a time

@@ -127,7 +127,7 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
 def no_conditional_writes(where: str) -> Refused:
     return Refused(
         f"{where} does not implement conditional writes (If-None-Match), which keep backups and WAL from being "
-        "overwritten; use a server from the list in docs/stores.md.",
+        "overwritten; use a server from the list in docs/backup/stores.md.",
         reason=Reason.STORE_OVERWRITES,
     )
 

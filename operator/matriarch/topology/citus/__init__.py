@@ -1,1 +1,1 @@
-"""The Citus engine of sharded clusters. See docs/citus.md."""
+"""The Citus engine of sharded clusters. See docs/advanced/shards.md."""

@@ -157,7 +157,7 @@ print(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0])
 
 
 def test_what_a_physical_backup_and_its_restore_need_for_each_file(source: Postgres, tmp_path: Path) -> None:
-    """docs/backup.md has the figures: `pytest -s` shows them."""
+    """docs/backup/backups.md has the figures: `pytest -s` shows them."""
 
     def peaks(name: str) -> list[int]:
         folders = [(tmp_path / name, tmp_path / end) for end in ("none", f"{name}-restored")]

@@ -65,7 +65,7 @@ def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: boo
         parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))
         left -= parts[-1]
     assert len(parts) <= stores_s3.MAX_PARTS
-    beside = 112 << 20  # what a Job holds besides, see docs/backup.md
+    beside = 112 << 20  # what a Job holds besides, see docs/backup/backups.md
     assert beside + max(parts) <= quantity(logical_memory(size, compressed=compression))
 
 

@@ -312,7 +312,7 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
         spread = {part.database for part in details.parts if part.kind == "rows"}
         warnings += [
             f"All rows of {d.name} were read by one session; for the possible causes, see Large databases in "
-            "docs/backup.md."
+            "docs/backup/backups.md."
             for d in details.databases
             if d.size >= directory_objects.LARGE and d.name not in spread
         ]

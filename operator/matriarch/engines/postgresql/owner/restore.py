@@ -69,14 +69,14 @@ async def restore_as_owner(
     if len(selected) != 1:
         raise Refused(
             "A role that is not a superuser restores one database at a time. Choose it with --database; the backup "
-            f"has: {', '.join(d.name for d in selected) or 'only roles'}. See docs/hosted.md.",
+            f"has: {', '.join(d.name for d in selected) or 'only roles'}. See docs/local/postgresql.md.",
             reason=Reason.PERMISSION_DENIED,
         )
     (database,) = selected
     if database.properties.encoding != "UTF8":
         raise Refused(
             f"{database.name} has the encoding {database.properties.encoding}. Only a superuser can restore a database "
-            "that is not in UTF8. See docs/hosted.md.",
+            "that is not in UTF8. See docs/local/postgresql.md.",
             reason=Reason.PERMISSION_DENIED,
         )
     if extensions := NEED_SUPERUSER.intersection(database.extensions):
@@ -132,7 +132,7 @@ def _explain(error: Exception) -> MatriarchError:
         cause = without_row_values(cause)
     text = f"The restore failed and changed nothing: {cause}."
     if isinstance(error, asyncpg.InsufficientPrivilegeError):
-        advice = "Connect as the owner of the schemas, to a database that exists. See docs/hosted.md."
+        advice = "Connect as the owner of the schemas, to a database that exists. See docs/local/postgresql.md."
         return Refused(f"{text} {advice}", reason=Reason.PERMISSION_DENIED)
     if isinstance(error, asyncpg.LockNotAvailableError | asyncpg.DeadlockDetectedError):
         return Unavailable(f"{text} Stop the application and restore again.", reason=Reason.TARGET_UNAVAILABLE)
@@ -371,7 +371,7 @@ class _SchemaRestore:
         if not scope.schemas or (database.tables and not tables and not only_provider):
             raise Refused(
                 f"Nothing was restored, because the backup's tables or schemas belong to other roles in {self._name}. "
-                "Connect as their owner. See docs/hosted.md.",
+                "Connect as their owner. See docs/local/postgresql.md.",
                 reason=Reason.PERMISSION_DENIED,
             )
         self._tracker.step("Comparing", tables_total=len(tables))

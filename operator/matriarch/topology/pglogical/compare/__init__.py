@@ -1,1 +1,1 @@
-"""Compare the rows of the writers, and repair them. See docs/multi-primary-repair.md."""
+"""Compare the rows of the writers, and repair them. See docs/advanced/writers.md."""
