@@ -22,6 +22,7 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-# The page on alerts links to each runbook.
+# The page on alerts links to each runbook. Pages outside the folders forward the paths that released messages print.
 not_in_nav: |
   /runbooks/
+  /*.md

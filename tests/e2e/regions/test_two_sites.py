@@ -1,4 +1,4 @@
-"""docs/backup/second-site.md on two Kubernetes clusters: a switchover under writes, and a failover after one is lost."""
+"""docs/backup/second-site.md on two Kubernetes clusters: a switchover under writes and a failover after one is lost."""
 
 from __future__ import annotations
 

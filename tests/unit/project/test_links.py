@@ -18,6 +18,29 @@ from dev.testing.areas import list_files
 SOURCE_SUFFIXES = {".c", ".json", ".lua", ".md", ".pml", ".py", ".sh", ".toml", ".tpl", ".txt", ".yaml", ".yml", ""}
 # These name pages of an earlier release, or pages that are missing on purpose.
 NOT_CHECKED = ("tests/compat/", "tests/fuzz/", "tests/unit/project/test_links.py")
+# Messages of released versions name these pages.
+FORWARDING_PAGES = {
+    "backup.md",
+    "citus.md",
+    "conversion.md",
+    "customization.md",
+    "disaster-recovery.md",
+    "encryption.md",
+    "home-writer.md",
+    "hosted.md",
+    "import.md",
+    "install.md",
+    "member-recovery.md",
+    "postgresql-versions.md",
+    "recover.md",
+    "regions.md",
+    "rest-api.md",
+    "restore.md",
+    "row-security.md",
+    "sharding.md",
+    "standalone.md",
+    "stores.md",
+}
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 CODE_SPAN = re.compile(r"`[^`]*`")
@@ -77,7 +100,12 @@ def test_the_index_lists_every_page_but_the_runbooks() -> None:
     index = read_index((PROJECT / "docs" / "README.md").read_text(encoding="utf-8"))
     listed = {"README.md", *(path for pages in index.values() for path in pages.values())}
     pages = {page.relative_to(PROJECT / "docs").as_posix() for page in (PROJECT / "docs").rglob("*.md")}
-    assert listed == {page for page in pages if not page.startswith("runbooks/")}
+    assert listed == {page for page in pages if not page.startswith("runbooks/")} - FORWARDING_PAGES
+
+
+@pytest.mark.parametrize("page", sorted(FORWARDING_PAGES))
+def test_a_path_that_a_release_prints_leads_to_its_guide(page: str) -> None:
+    assert LINK.search((PROJECT / "docs" / page).read_text(encoding="utf-8"))
 
 
 @pytest.mark.parametrize(

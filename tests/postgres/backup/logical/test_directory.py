@@ -114,8 +114,10 @@ def test_one_session_for_a_large_database_is_told(
     monkeypatch.setattr(directory_objects, "LARGE", 0)
     warnings = spread(local(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
-        f"All rows of {ODD} were read by one session; for the possible causes, see Large databases in "
-        "docs/backup/backups.md."
+        (
+            f"All rows of {ODD} were read by one session; for the possible causes, see Large databases in "
+            "docs/backup/backups.md."
+        )
     ]
 
 
