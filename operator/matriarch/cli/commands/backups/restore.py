@@ -47,7 +47,8 @@ def restore(
     store: Store = None,
     backup_id: BackupId = "latest",
     to: Annotated[
-        str | None, typer.Option("--to", help="The target: a postgresql:// URL of a superuser, or file:./dev.db.")
+        str | None,
+        typer.Option("--to", help="The target: a postgresql:// URL of a superuser or an owner, or file:./dev.db."),
     ] = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
