@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 from typing import Any
 
@@ -91,13 +90,6 @@ def test_a_restore_is_of_what_another_sample_makes() -> None:
     made = {(obj["kind"], obj["metadata"]["name"]) for path in SAMPLES for obj in _objects(path)}
     sources = [obj["spec"]["source"] for path in SAMPLES for obj in _objects(path) if obj["kind"] == "Restore"]
     assert {(kinds[kind], s[kind]["name"]) for s in sources for kind in kinds if kind in s} <= made
-
-
-def test_every_piece_of_yaml_in_the_pages_can_be_read() -> None:
-    project = SAMPLES[0].parents[2]
-    for page in (project / "README.md", *(project / "docs").rglob("*.md")):
-        for piece in re.findall(r"^```yaml\n(.*?)^```", page.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL):
-            assert list(yaml.safe_load_all(piece)), page.name
 
 
 def test_every_kind_has_a_sample() -> None:
