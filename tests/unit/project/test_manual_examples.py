@@ -30,6 +30,7 @@ MODELS = {kind.__name__: kind for kind in KINDS}
 COMMANDS = get_group(app)
 
 CODE_BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+HERE_DOCUMENT = re.compile(r"<<'?YAML'?\n(.*?)^ *YAML$", re.MULTILINE | re.DOTALL)
 INVOCATION = re.compile(r"(?:^|[$|&;] |[$<]\() *(?:\w+=\S+ +|kubectl )*matriarch +(?=(.*))", re.MULTILINE)
 
 
@@ -54,7 +55,8 @@ def check_command(words: list[str], *, complete: bool) -> None:
 def check_manifest(manifest: dict[str, Any]) -> None:
     model = MODELS[manifest["kind"]]
     assert manifest["apiVersion"] == "matriarch.dev/v1alpha1"
-    assert refusals(model.model_validate(manifest, extra="forbid", by_name=False)) == []
+    named = manifest | {"metadata": {"name": "example"}}  # CRDs do not describe metadata, such as generateName.
+    assert refusals(model.model_validate(named, extra="forbid", by_name=False)) == []
 
 
 def invocations(text: str) -> Iterator[tuple[str, bool]]:
@@ -71,8 +73,8 @@ def check_page(text: str) -> None:
     for line, complete in invocations(text):
         check_command(arguments(line), complete=complete)
     for language, code in CODE_BLOCK.findall(text):
-        if language == "yaml":
-            for document in yaml.safe_load_all(textwrap.dedent(code)):
+        for source in [code] if language == "yaml" else HERE_DOCUMENT.findall(code):
+            for document in yaml.safe_load_all(textwrap.dedent(source).replace("NAME", "orders")):
                 if isinstance(document, dict) and document.get("apiVersion", "").startswith("matriarch"):
                     check_manifest(document)
 
@@ -96,6 +98,7 @@ BACKUP = "```yaml\napiVersion: matriarch.dev/v1alpha1\nkind: Backup\nmetadata: {
         ("```sh\nmatriarch list\n", "unclosed"),
         (BACKUP % "cluster: a, nonsense: 1", "nonsense"),
         (BACKUP % "cluster: a, method: nonsense", "method"),
+        ("```sh\nkubectl apply -f - <<'YAML'\napiVersion: matriarch.dev/v1alpha1\nkind: Bakup\nYAML\n```", "Bakup"),
         (BACKUP % "method: logical", "cluster"),
     ],
 )
