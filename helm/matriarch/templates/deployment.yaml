@@ -61,13 +61,21 @@ spec:
           ports:
             - name: probes
               containerPort: 8080
+          # A restart does not help a process that is short of CPU: allow ten minutes to start and three without a response.
+          startupProbe:
+            httpGet:
+              path: /healthz
+              port: probes
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 300
           livenessProbe:
             httpGet:
               path: /healthz
               port: probes
-            initialDelaySeconds: 10
             periodSeconds: 20
-            timeoutSeconds: 5
+            timeoutSeconds: 15
+            failureThreshold: 9
           readinessProbe:
             httpGet:
               path: /readyz

@@ -60,14 +60,23 @@ spec:
           ports:
             - name: https
               containerPort: 8443
+          # A restart does not help a process that is short of CPU: allow ten minutes to start and three without a response.
+          startupProbe:
+            httpGet:
+              path: /healthz
+              port: https
+              scheme: HTTPS
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 300
           livenessProbe:
             httpGet:
               path: /healthz
               port: https
               scheme: HTTPS
-            initialDelaySeconds: 60
             periodSeconds: 20
-            timeoutSeconds: 5
+            timeoutSeconds: 15
+            failureThreshold: 9
           readinessProbe:
             httpGet:
               path: /healthz

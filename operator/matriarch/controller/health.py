@@ -46,7 +46,7 @@ class Health:
         if lag > LAG:
             found.append(f"the event loop is {lag:.0f} s late")
         run = self.queue.oldest_run()
-        if run > DEADLINE * 2:
+        if run > DEADLINE + 60:
             found.append(f"a reconcile has been running for {run:.0f} s")
         if self.active and self.echo is not None and (silence := self.echo()) > STALLED_WATCH:
             found.append(f"the controller's own Lease was not seen on the watch for {silence:.0f} s")

@@ -44,12 +44,8 @@ from matriarch.controller.watching import watch
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 from matriarch.kube.kinds import KINDS
-from matriarch.kube.lease import Leadership
+from matriarch.kube.lease import LOCK, Leadership
 
-LOCK = "matriarch-controller"
-# The duration of the leader Lease: how long a standby waits for a dead leader. A leader that cannot renew the Lease
-# restarts after two thirds of this time.
-LOCK_SECONDS = 12.0
 _LABELS = {"app.kubernetes.io/name": "matriarch", "app.kubernetes.io/managed-by": "matriarch"}
 
 log = logging.getLogger(__name__)
@@ -81,7 +77,6 @@ async def run(
         env.settings.lock_namespace,
         LOCK,
         env.settings.pod_name,
-        duration=LOCK_SECONDS,
         labels=_LABELS,
         give_up=give_up,
     )
@@ -146,7 +141,7 @@ def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], floa
 
 async def _main(settings: Settings) -> None:
     # The API server waits up to 30 s for a webhook before it reports the webhook as unavailable.
-    kube = Kube.connect(manager=MANAGER, timeout=15.0, writes=32.0)
+    kube = Kube.connect(manager=MANAGER, writes=32.0)
     if kube.impersonates:  # Kopf logs in separately for its watches, and would ignore it
         raise Refused("The controller does not support impersonation: use a kubeconfig without `as`.")
     queue, agents, stop = WorkQueue(), AgentClient(), asyncio.Event()

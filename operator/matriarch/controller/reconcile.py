@@ -28,7 +28,11 @@ from matriarch.kube.kinds import KINDS
 
 Reconciler = Callable[[Key, Env], Awaitable[float | None]]
 
-DEADLINE = 60.0  # seconds that one reconcile may take; every call inside it has its own, shorter timeout
+DEADLINE = 300.0
+"""Seconds that one reconcile may take. Every call inside it has its own, shorter timeout.
+
+A reconcile can make dozens of requests in a row, and must reach its status write even if each takes several seconds.
+"""
 
 log = logging.getLogger(__name__)
 

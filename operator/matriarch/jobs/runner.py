@@ -39,7 +39,7 @@ from matriarch.repository.stores.factory import open_store
 log = logging.getLogger(__name__)
 
 REPORT_INTERVAL = 2.0  # seconds between progress reports
-FINAL_REPORT_TIMEOUT = 3.0  # timeout of the final progress report, in seconds
+FINAL_REPORT_TIMEOUT = 10.0  # timeout of the final progress report, in seconds
 
 
 @dataclass
@@ -129,7 +129,7 @@ class Job:
                 return
             last = now
             try:
-                kube = kube or Kube.connect(timeout=5.0)
+                kube = kube or Kube.connect()
                 await kube.apply_status(
                     {
                         "apiVersion": "matriarch.dev/v1alpha1",

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import json
 import secrets
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -20,6 +21,7 @@ from matriarch.kube.client import Kube, Object
 
 PREFIX = "cancel.matriarch.dev/"
 ANSWER_SECONDS = 15.0
+_ROUND_TRIPS = 8  # allowed in addition, for the controller's requests and the last poll
 
 
 def requests_of(cluster: Mapping[str, Any]) -> dict[str, Object]:
@@ -44,16 +46,18 @@ async def write_request(kube: Kube, cluster: Object, key: str, request: Object |
 async def request_cancel(kube: Kube, cluster: Object, instance: str, statement_id: str) -> Cancellation:
     """Wait for the controller's answer, and withdraw the request if none comes. Raises MatriarchError."""
     metadata, key = cluster["metadata"], PREFIX + secrets.token_hex(8)
+    began = time.monotonic()
     await write_request(kube, cluster, key, {"instance": instance, "id": statement_id})
+    limit = ANSWER_SECONDS + _ROUND_TRIPS * (time.monotonic() - began)
     answer: Object = {}
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
+        async with asyncio.timeout(limit):
             while "answeredAt" not in answer:
                 await asyncio.sleep(0.2)
                 current = await kube.get("DatabaseCluster", metadata["namespace"], metadata["name"])
                 answer = requests_of(current or cluster).get(key, {})
     except TimeoutError:
-        message = f"The operator did not answer within {ANSWER_SECONDS:g} s. Check that it is running."
+        message = f"The operator did not answer within {limit:.0f} s. Check that it is running."
         raise Unavailable(message, reason="Timeout") from None
     finally:
         with contextlib.suppress(MatriarchError):  # The controller removes what is left.

@@ -28,6 +28,7 @@ Object = dict[str, Any]
 _Objects = list[Object]  # inside the class, `list` refers to the method
 Keep = Callable[[Object], Object | None]
 
+CALL_TIMEOUT = 15.0  # seconds; an overloaded API server takes several for each response
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the CLI also runs on systems other than Linux
 _SOON = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
 _PAGE = 100  # objects per page of a list, which bounds the size of a response
@@ -45,7 +46,7 @@ class Kube:
         self,
         server_connection: Connection,
         *,
-        timeout: float = 10.0,
+        timeout: float = CALL_TIMEOUT,
         writes: float | None = None,
         manager: str = "matriarch",
     ) -> None:
@@ -62,7 +63,7 @@ class Kube:
     def connect(
         cls,
         *,
-        timeout: float = 10.0,
+        timeout: float = CALL_TIMEOUT,
         writes: float | None = None,
         manager: str = "matriarch",
         kubeconfig: str | Path | None = None,

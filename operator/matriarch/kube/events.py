@@ -22,7 +22,7 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
 
 INTERVAL = 10.0  # seconds
-WRITE_TIMEOUT = 5.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
+WRITE_TIMEOUT = 10.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
 RETRY_DELAYS = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
 _LATE = 100  # maximum Events awaiting a retry; any more are dropped until they recur
 _REMEMBERED = 1000  # maximum Events cached; older ones are looked up again

@@ -3,9 +3,11 @@
 This Lease guards only work that is safe to run twice, because failover depends on the agents' own Leases. Still, only
 one controller should act at a time:
 
-- A standby measures on its own clock how long the Lease has been unchanged. Clocks are never compared.
+- A standby measures on its own clock how long the Lease has been unchanged. Clocks are never compared. It waits
+  for the duration that the leader wrote into the Lease, so releases with different durations can run side by side.
 - The leader counts from just before it sent its last successful renewal. A separate thread exits the process after two
-  thirds of the Lease duration, even if the event loop is blocked.
+  thirds of the Lease duration, even if the event loop is blocked. Two consecutive renewals must fit into that time, so
+  each may take a third.
 - On a clean exit the leader releases the Lease, and a standby sees that through its watch and takes over at once.
 """
 
@@ -28,6 +30,10 @@ from matriarch.kube.errors import ApiError, Conflict
 log = logging.getLogger(__name__)
 
 EXIT_CODE = 75  # EX_TEMPFAIL: the process should be restarted
+LOCK = "matriarch-controller"
+DURATION = 45.0  # seconds; a failover does not depend on the controller, so this favours a slow API server
+_RENEWALS_PER_DURATION = 15
+_RELEASE_TIMEOUT = 20.0  # seconds for up to three requests, within the Pod's grace period
 
 
 class Leadership:
@@ -40,7 +46,7 @@ class Leadership:
         name: str,
         identity: str,
         *,
-        duration: float = 10.0,
+        duration: float = DURATION,
         labels: dict[str, str] | None = None,
         give_up: Callable[[], None] = lambda: os._exit(EXIT_CODE),
     ) -> None:
@@ -49,11 +55,12 @@ class Leadership:
         self._name = name
         self.identity = identity
         self._duration = duration
+        self._timeout = duration / 3
         self._labels = dict(labels or {})
         self._give_up = give_up
         self._lease: Object | None = None
         self._renewed = float("-inf")  # monotonic time just before the last successful renewal was sent
-        self._stale = False  # the Lease has changed since the last renewal, so renew immediately
+        self._may_hold = False  # a request to take the Lease was sent, even if its response never arrived
         self.written = ""  # spec.renewTime of the last successful renewal
         self.trouble = ""
         """While waiting for leadership: why the last attempt to read or acquire the Lease failed."""
@@ -65,7 +72,12 @@ class Leadership:
         If renewals fail for two thirds of `duration`, `give_up` exits the process, because another replica may soon
         take over.
         """
-        await self._acquire()
+        try:
+            await self._acquire()
+        except asyncio.CancelledError:
+            if self._may_hold:
+                await self._release()
+            raise
         log.info("active: %s holds the Lease %s/%s", self.identity, self._namespace, self._name)
         stopped = threading.Event()
         guard = threading.Thread(target=self._guard, args=(stopped,), name="lease-guard", daemon=True)
@@ -90,7 +102,7 @@ class Leadership:
             while True:
                 wake.clear()
                 try:
-                    lease = await self._kube.get("Lease", self._namespace, self._name, timeout=self._duration / 3)
+                    lease = await self._kube.get("Lease", self._namespace, self._name, timeout=self._timeout)
                     now = time.monotonic()
                     if lease is None:
                         if await self._take(None):
@@ -131,31 +143,31 @@ class Leadership:
             "renewTime": now,
             "leaseTransitions": int(((lease or {}).get("spec") or {}).get("leaseTransitions") or 0) + 1,
         }
+        self._may_hold = True
         try:
             if lease is None:
                 metadata = {"name": self._name, "namespace": self._namespace, "labels": self._labels}
                 made = {"kind": "Lease", "metadata": metadata, "spec": spec}
-                self._lease = await self._kube.create(made, timeout=self._duration / 3)
+                self._lease = await self._kube.create(made, timeout=self._timeout)
             else:
                 labels = {**(lease["metadata"].get("labels") or {}), **self._labels}
                 changed = {**lease, "metadata": {**lease["metadata"], "labels": labels}, "spec": spec}
-                self._lease = await self._kube.replace(changed, timeout=self._duration / 3)
+                self._lease = await self._kube.replace(changed, timeout=self._timeout)
         except Conflict:
             return False
         self._renewed, self.written = started, now
         return True
 
     async def _renew_for_ever(self) -> None:
+        started = self._renewed
         while True:
-            if not self._stale:
-                await asyncio.sleep(self._duration / 5)
-            started = time.monotonic()
-            lease, self._stale = self._lease, False
+            await asyncio.sleep(started + self._duration / _RENEWALS_PER_DURATION - time.monotonic())
+            started, lease = time.monotonic(), self._lease
             assert lease is not None
             try:
                 now = _timestamp()
                 wanted = {**lease, "spec": {**lease["spec"], "renewTime": now}}
-                self._lease = await self._kube.replace(wanted, timeout=self._duration / 5)
+                self._lease = await self._kube.replace(wanted, timeout=self._timeout)
                 self._renewed, self.written = started, now
             except Conflict:
                 with suppress(ApiError, Unavailable):
@@ -168,9 +180,9 @@ class Leadership:
 
         Harmless causes are an earlier renewal whose response was lost, and another client's change to the labels.
         """
-        lease = await self._kube.get("Lease", self._namespace, self._name, timeout=self._duration / 5)
+        lease = await self._kube.get("Lease", self._namespace, self._name, timeout=self._timeout)
         if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
-            self._lease, self._stale = lease, True
+            self._lease = lease
             return
         log.error("another replica holds the Lease %s/%s: exiting immediately", self._namespace, self._name)
         self._give_up()
@@ -184,18 +196,23 @@ class Leadership:
 
     async def _release(self) -> None:
         try:
-            try:
-                await self._clear_holder(self._lease)
-            except Conflict:  # The API server may have applied the renewal that the exit cancelled.
-                await self._clear_holder(await self._kube.get("Lease", self._namespace, self._name, timeout=2.0))
-        except (ApiError, Unavailable) as e:
-            log.warning("cannot release the Lease %s/%s, so it will expire instead: %s", self._namespace, self._name, e)
+            async with asyncio.timeout(_RELEASE_TIMEOUT):
+                lease = self._lease
+                while True:
+                    try:
+                        await self._clear_holder(lease or await self._kube.get("Lease", self._namespace, self._name))
+                    except Conflict:  # The API server may have applied the renewal that the exit cancelled.
+                        lease = None
+                    else:
+                        return
+        except (ApiError, Unavailable, TimeoutError) as e:
+            log.warning("cannot release the Lease %s/%s, so it will expire instead: %r", self._namespace, self._name, e)
 
     async def _clear_holder(self, lease: Object | None) -> None:
         """Release the Lease if this process holds it. Raises Conflict if it has changed since `lease` was read."""
         if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
             wanted = {**lease, "spec": {**lease["spec"], "holderIdentity": "", "renewTime": _timestamp()}}
-            await self._kube.replace(wanted, timeout=2.0)
+            await self._kube.replace(wanted)
 
 
 def _timestamp() -> str:

@@ -35,7 +35,7 @@ SAVE_ATTEMPTS = 4
 
 async def run_maintenance(job: Job, task: MaintainTask) -> Result:
     runner = Runner(_database(job.spec, task), task)
-    kube = Kube.connect(timeout=5.0)
+    kube = Kube.connect()
 
     async def save(key: str, text: str) -> bool:
         try:

@@ -19,12 +19,13 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.logs import configure_logging
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
-from matriarch.web.api import REQUEST_TIMEOUT, application
+from matriarch.web.api import application
 from matriarch.web.certificate import Tls, generated_certificate, mounted_certificate, reload_forever
 from matriarch.web.kubernetes.backend import MANAGER, Kubernetes
 
 PORT = 8443
 LINGER = 3.0  # seconds for the nodes to learn that this Pod is terminating
+SHUTDOWN_TIMEOUT = 25.0  # seconds for the requests in flight, within the Pod's grace period
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +35,7 @@ async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int)
     where = connection()
     kube, tls, ready = Kube(where, manager=MANAGER), Tls(), asyncio.Event()
     app = application(Kubernetes(where).backend_for)
-    runner = web.AppRunner(app, access_log=None, shutdown_timeout=REQUEST_TIMEOUT)
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_TIMEOUT)
     source = mounted_certificate(folder) if folder is not None else generated_certificate(kube, name)
     following = asyncio.create_task(reload_forever(tls, source, ready), name="certificate")
     stopping = asyncio.create_task(stop.wait(), name="stopping")

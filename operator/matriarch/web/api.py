@@ -20,7 +20,7 @@ from matriarch.web.limits import Limiter
 from matriarch.web.routes import ACTIVITY, BACKUPS, ROUTES, Route
 
 MAX_BODY = 64 << 10  # bytes
-REQUEST_TIMEOUT = 25.0  # seconds
+REQUEST_TIMEOUT = 55.0  # seconds for several calls to a slow API server; proxies commonly give up after 60
 LIVENESS = "/healthz"
 
 BackendFactory = Callable[[web.Request], Backend]

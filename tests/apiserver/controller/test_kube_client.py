@@ -258,12 +258,17 @@ class TestLeadership:
         assert lease is not None
         assert not lease["spec"].get("holderIdentity")
 
-    async def test_a_dead_holder_is_followed_after_its_time_and_not_before(self, kube: Kube, namespace: str) -> None:
+    @pytest.mark.parametrize("own_duration", [1.5, 45.0])
+    async def test_a_standby_waits_for_the_duration_of_the_dead_leader(
+        self, kube: Kube, namespace: str, own_duration: float
+    ) -> None:
+        """During an upgrade or a downgrade, the two have different durations."""
         dead = Leadership(kube, namespace, "lock", "dead", duration=3.0)
         await dead._acquire()
         started = time.monotonic()
-        async with Leadership(kube, namespace, "lock", "next", duration=3.0).held():
+        async with Leadership(kube, namespace, "lock", "next", duration=own_duration, give_up=lambda: None).held():
             waited = time.monotonic() - started
+            assert (await kube.get("Lease", namespace, "lock"))["spec"]["leaseDurationSeconds"] == round(own_duration)
         assert 2.5 <= waited < 15
 
     async def test_who_cannot_renew_gives_up_before_another_may_begin(

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from matriarch.controller.backup import context as backup_context
+from matriarch.controller.cluster.lease_update import update_lease
 from matriarch.controller.jobs.template import image
 from matriarch.controller.major_upgrade.reconcile import MANAGER
-from matriarch.controller.restore.physical import replace_lease
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.decide.ha.member import Member
@@ -39,9 +39,7 @@ async def world(cluster_world):
 
 
 async def change_lease(w, change):
-    found = await w.get("Lease", "orders")
-    state = from_manifest(found).state
-    await replace_lease(w.env, found, state, change(state), {})
+    await update_lease(w.kube, from_manifest(await w.get("Lease", "orders")), change)
 
 
 async def stop_for_upgrade(w):

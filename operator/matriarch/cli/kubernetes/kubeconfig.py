@@ -16,8 +16,6 @@ from typing import TYPE_CHECKING, cast
 if TYPE_CHECKING:
     from matriarch.cli.kubernetes.pod_client import PodClient
 
-CALL_TIMEOUT = 15.0  # seconds
-
 
 @dataclass(frozen=True, slots=True)
 class KubeconfigChoice:
@@ -50,7 +48,7 @@ async def connect(context: str | None = None) -> AsyncIterator[PodClient]:
     from matriarch.cli.kubernetes.pod_client import PodClient
 
     choice = chosen()
-    kube = PodClient.connect(timeout=CALL_TIMEOUT, kubeconfig=choice.file, context=context or choice.context)
+    kube = PodClient.connect(kubeconfig=choice.file, context=context or choice.context)
     try:
         yield cast(PodClient, kube)
     finally:

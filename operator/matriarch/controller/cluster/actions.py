@@ -20,6 +20,7 @@ from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.claims import delete_claim
 from matriarch.controller.cluster.credentials import certificates as cluster_certificates
 from matriarch.controller.cluster.credentials import passwords
+from matriarch.controller.cluster.lease_update import update_lease
 from matriarch.controller.cluster.objects import ownership
 from matriarch.controller.cluster.objects.desired import credentials
 from matriarch.controller.cluster.objects.drift import has_stale_pooler_entries
@@ -261,14 +262,8 @@ def _lease(state: LeaseState, view: ClusterView) -> Object:
 
 
 async def _swap(derive: Callable[[LeaseState], LeaseState], view: ClusterView, env: Env) -> None:
-    """Update the Lease's state with a single compare-and-swap. After a conflict, the next reconcile plans again."""
-    read = view.lease
-    assert read is not None
-    state = lease_changes.revised(read.state, derive(read.state))
-    manifest = {**read.manifest, "metadata": {**read.manifest["metadata"]}}
-    annotations = manifest["metadata"].get("annotations") or {}
-    manifest["metadata"]["annotations"] = {**annotations, lease_codec.ANNOTATION: lease_codec.encode(state)}
-    view.lease = lease_codec.from_manifest(await env.kube.replace(manifest))
+    assert view.lease is not None
+    view.lease = await update_lease(env.kube, view.lease, derive)
 
 
 async def _mark_lease(view: ClusterView, env: Env, value: str | None) -> None:

@@ -78,7 +78,7 @@ class _Pass:
     connect: Connect
     owner: str = ""
     outcome: Outcome = field(default_factory=Outcome)
-    deadline: float = field(default_factory=lambda: time.monotonic() + TIME_BUDGET)
+    deadline: float | None = None
 
     async def apply(self, record: RecordExtensions, conflicts: Mapping[str, str]) -> None:
         desired, outcome = self.desired, self.outcome
@@ -138,8 +138,13 @@ class _Pass:
                         await self._run_change(connection, change)
         return bool(changes)
 
+    def _is_out_of_time(self) -> bool:
+        """The budget starts with the first change, so that a pass makes progress however long its reads took."""
+        self.deadline = self.deadline or time.monotonic() + TIME_BUDGET
+        return time.monotonic() > self.deadline
+
     async def _run_change(self, connection: Connection, change: Change) -> None:
-        if time.monotonic() > self.deadline:
+        if self._is_out_of_time():
             self.outcome.pending.append(waiting(change.subject, "Applying", "More changes follow."))
             return
         try:
@@ -160,7 +165,7 @@ class _Pass:
     async def _expire_entries(self) -> None:
         async with self.connect(self.desired.name, SUPERUSER) as connection:
             for _ in range(EXPIRY_BATCHES):
-                if time.monotonic() > self.deadline:
+                if self._is_out_of_time():
                     break
                 if await connection.execute(delete_expired(self.desired.audit)) != f"DELETE {EXPIRY_BATCH}":
                     return

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from matriarch.controller.cluster.lease_update import update_lease
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
 from matriarch.controller.major_upgrade import children
 from matriarch.controller.major_upgrade.gather import gather, to_status
-from matriarch.controller.restore.physical import replace_lease
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.major_upgrade.facts import STOPPED_STEPS, UPGRADED, Action, Phase, Step, Upgrade
@@ -65,13 +65,13 @@ async def _act(action: Action, upgrade: Upgrade, view: ClusterView, env: Env) ->
     else:
         # Both are a compare-and-swap against the Lease on which the decision was based.
         assert view.lease is not None
-        assert view.lease_object is not None
-        state = view.lease.state
         if action is Action.HOLD:
-            await replace_lease(env, view.lease_object, state, lease_changes.suspended(state, upgrade.id), {})
+            await update_lease(env.kube, view.lease, lambda state: lease_changes.suspended(state, upgrade.id))
         else:
-            committed = lease_changes.mark_restored(state, upgrade.id)
-            await replace_lease(env, view.lease_object, state, committed, {VERSION: upgrade.to_version})
+            notes = {VERSION: upgrade.to_version}
+            await update_lease(
+                env.kube, view.lease, lambda state: lease_changes.mark_restored(state, upgrade.id), notes
+            )
 
 
 async def _record(resource: Object, before: Upgrade | None, after: Upgrade | None, env: Env) -> Object:

@@ -14,13 +14,13 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.units import quantity
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time
+from matriarch.controller.cluster.lease_update import update_lease
 from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.restore import verification
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.decide.ha import lease_changes, lease_codec
-from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.restore.facts import ClientAccess, HoldFacts
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.verdict import Readiness, Verdict
@@ -122,9 +122,8 @@ async def lift_hold(env: Env, context: BackupContext, restore: Restore) -> None:
     filling = read.state.filling
     if filling is None or filling.done or filling.restore != restore.metadata.uid:
         return
-    state = lease_changes.mark_restored(read.state, restore.metadata.uid)
     notes = {names.DELETION_POLICY: context.defaults.deletion_policy} if read.state.epoch == 0 else {}
-    await replace_lease(env, found, read.state, state, notes)
+    await update_lease(env.kube, read, lambda state: lease_changes.mark_restored(state, restore.metadata.uid), notes)
 
 
 async def suspend(env: Env, context: BackupContext, restore: Restore, instance: str) -> None:
@@ -143,19 +142,9 @@ async def suspend(env: Env, context: BackupContext, restore: Restore, instance: 
         return
     read = lease_codec.from_manifest(found)
     try:
-        state = lease_changes.suspended(read.state, restore.metadata.uid, instance)
+        await update_lease(env.kube, read, lambda state: lease_changes.suspended(state, restore.metadata.uid, instance))
     except ValueError as error:
         raise Refused(f"{error}. Nothing was changed.", reason="NotInPlace") from None
-    await replace_lease(env, found, read.state, state, {})
-
-
-async def replace_lease(
-    env: Env, found: Object, before: LeaseState, after: LeaseState, notes: Mapping[str, str]
-) -> None:
-    """Write a new state and further annotations in one compare-and-swap. Raises Conflict."""
-    metadata, text = found["metadata"], lease_codec.encode(lease_changes.revised(before, after))
-    annotations = {**(metadata.get("annotations") or {}), lease_codec.ANNOTATION: text, **notes}
-    await env.kube.replace({**found, "metadata": {**metadata, "annotations": annotations}})
 
 
 @dataclass(frozen=True, slots=True)

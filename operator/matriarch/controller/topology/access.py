@@ -59,12 +59,11 @@ def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
     )
 
 
-def members_of(view: TopologyView, journal: StoredJournal, env: Env) -> Members:
+def members_of(view: TopologyView, journal: StoredJournal) -> Members:
     b, topology = view.blueprint, describe(view, journal)
     superuser = password_in(view, names.superuser_secret(b.name))
     owner = password_in(view, names.app_secret(b.name))
     authority = pki.text(view.existing.get(Ref("Secret", names.authority(b.name))), "tls.crt")
-    addresses: dict[str, str] = {}
 
     @functools.cache
     def tls(host: str) -> ssl.SSLContext:
@@ -72,14 +71,11 @@ def members_of(view: TopologyView, journal: StoredJournal, env: Env) -> Members:
 
     @asynccontextmanager
     async def connect(member: Member, *, as_owner: bool = False) -> AsyncIterator[Connection]:
-        if member.name not in addresses:
-            service = await env.kube.get("Service", b.namespace, f"{member_cluster(b.name, member.name)}-rw")
-            if service is None:
-                raise Unavailable(f"member {member.name} has not started yet", reason="ClusterUnavailable")
-            addresses[member.name] = service["spec"]["clusterIP"]
+        if (address := view.addresses.get(member.name)) is None:
+            raise Unavailable(f"member {member.name} has not started yet", reason="ClusterUnavailable")
         user, password = (topology.owner, owner) if as_owner else (sql.SUPERUSER, superuser)
         async with open_session(
-            f"member {member.name}", addresses[member.name], topology.database, user, password, tls(member.host)
+            f"member {member.name}", address, topology.database, user, password, tls(member.host)
         ) as connection:
             yield connection
 
@@ -92,4 +88,4 @@ async def read_members(resource: Object, env: Env) -> Members:
     journal = await read_journal(env, view.blueprint.namespace, view.blueprint.name)
     if journal is None or "engine" not in journal.state:
         raise Unavailable(f"cluster {view.blueprint.name} has not started yet", reason="ClusterUnavailable")
-    return members_of(view, journal, env)
+    return members_of(view, journal)

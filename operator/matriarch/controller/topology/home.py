@@ -39,7 +39,7 @@ async def follow_home(view: TopologyView, journal: StoredJournal, outcome: Outco
         former |= dict.fromkeys([before] if before else journal.members, now)
     former = {name: at for name, at in former.items() if home not in (None, name) and name in view.wanted}
     for name, since in list(former.items()):
-        if now - since >= ROUTING_SECONDS and await _disconnect(view, journal, name, env):
+        if now - since >= ROUTING_SECONDS and await _disconnect(view, journal, name):
             del former[name]
     is_closed = any(now - since < CLOSED_SECONDS for since in former.values())
     await write_home_service(view, "none" if is_closed else home or requested, env)
@@ -54,12 +54,12 @@ async def follow_home(view: TopologyView, journal: StoredJournal, outcome: Outco
     return replace(outcome, problems=(*outcome.problems, moving), requeue=1.0)
 
 
-async def _disconnect(view: TopologyView, journal: StoredJournal, name: str, env: Env) -> bool:
+async def _disconnect(view: TopologyView, journal: StoredJournal, name: str) -> bool:
     if journal.members.get(name) != "Active" or view.blueprint.cluster.spec.hibernate:
         return True
     if journal.operation is not None and journal.operation.type in ("migrate", "join"):  # These have sessions there.
         return False
-    members = members_of(view, journal, env)
+    members = members_of(view, journal)
     try:
         await disconnect_and_drain(members, name)
     except (Unavailable, TimeoutError, asyncpg.PostgresError):

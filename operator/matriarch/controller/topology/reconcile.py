@@ -140,7 +140,7 @@ async def _run_engine(view: TopologyView, journal: StoredJournal, env: Env) -> O
     running = any(view.member_facts(name, state).available for name, state in journal.members.items())
     if "engine" not in journal.state or view.blueprint.cluster.spec.hibernate or not running:
         return Outcome(members={})
-    members = members_of(view, journal, env)
+    members = members_of(view, journal)
     try:
         with env.places.waiting():
             async with asyncio.timeout(STEP_LIMIT):

@@ -32,6 +32,8 @@ class TopologyView:
     """The parent's own Secrets, ConfigMaps and Services."""
     members: dict[str, Object]
     """The members' DatabaseClusters, by names such as `w1`."""
+    addresses: dict[str, str]
+    """The IPs of their write Services. They are read ahead, so that the engines' timeouts cover only SQL."""
 
     @property
     def mode(self) -> str:
@@ -99,6 +101,8 @@ async def read_view(resource: Object, env: Env) -> TopologyView:
         env.kube.list("DatabaseCluster", namespace, {PARENT_LABEL: name}),
         *(env.kube.list(kind, namespace, {names.CLUSTER_LABEL: name}) for kind in ("Secret", "ConfigMap", "Service")),
     )
+    by_name = {m["metadata"]["name"].removeprefix(f"{name}-"): m for m in members}
+    services = await asyncio.gather(*(env.kube.get("Service", namespace, f"{name}-{member}-rw") for member in by_name))
     defaults = fill(name, cluster.spec)
     image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
     return TopologyView(
@@ -106,7 +110,8 @@ async def read_view(resource: Object, env: Env) -> TopologyView:
         Blueprint(cluster, defaults, image),
         env.now(),
         {Ref(o["kind"], o["metadata"]["name"]): o for objects in owned for o in objects},
-        {m["metadata"]["name"].removeprefix(f"{name}-"): m for m in members},
+        by_name,
+        {member: found["spec"]["clusterIP"] for member, found in zip(by_name, services, strict=True) if found},
     )
 
 

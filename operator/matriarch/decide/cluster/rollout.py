@@ -34,6 +34,9 @@ STANDBY_NEEDS = frozenset(
 GIVEN_UP_AFTER = timedelta(minutes=5)
 """An outdated instance that runs but has not been ready for this long is replaced, as the new spec may fix it."""
 
+SILENT_GIVEN_UP_AFTER = timedelta(hours=1)
+"""The same if its agent does not answer. A clone can load the CPU or the disk so much that the answer is late."""
+
 REMOUNTED_AFTER = timedelta(minutes=1)
 """An instance that is down on a read-only volume for this long gets a new Pod, which is the only way to remount it."""
 
@@ -117,17 +120,24 @@ def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = 
         if i.pod is not None and not i.pod.running and not (patient and i.pod.node and not _given_up(i, now)):
             why = f"it could not start ({i.pod.waiting or 'not running'}) and is out of date"
             found.append(DeletePod(i.name, i.pod.uid, why, replaced=waits))
-    copies = any(i.agent is not None and i.agent.state in _COPYING for i in facts.instances)
+    copies = any(_may_be_copying(i, now) for i in facts.instances)
     for i in mine:
         if found or i.pod is None or i.pod.ready or _serves(i):
             continue
-        if i.agent is not None and i.agent.state in _COPYING:
+        if _may_be_copying(i, now):
             continue
         if i.name == facts.holder and copies and i.agent is not None and i.agent.role == "primary":
             continue  # a replica is cloning from this primary, which may be waiting for it before admitting clients
         if _given_up(i, now) or (i.name == facts.holder and _locked_out(facts, i)):
             found.append(DeletePod(i.name, i.pod.uid, "it did not become ready and is out of date", replaced=True))
     return found
+
+
+def _may_be_copying(i: Instance, now: datetime) -> bool:
+    if i.agent is not None:
+        return i.agent.state in _COPYING
+    is_starting = i.pod is not None and i.pod.running and not i.pod.ready and not i.pod.locked_out
+    return is_starting and not _unready_for(i, SILENT_GIVEN_UP_AFTER, now)
 
 
 def _given_up(i: Instance, now: datetime) -> bool:

@@ -16,7 +16,7 @@ from matriarch.online_import.worker.loop import Worker
 
 
 async def serve(namespace: str, name: str, folder: Path) -> None:
-    kube = Kube.connect(timeout=5.0, manager="matriarch-import")
+    kube = Kube.connect(manager="matriarch-import")
     running = asyncio.create_task(Worker(Exchange(kube, namespace, name), folder).run())
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
     try:

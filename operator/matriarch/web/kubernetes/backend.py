@@ -34,7 +34,6 @@ from matriarch.web.requests import ResourceRequest
 WithText = TypeVar("WithText", Report, QueryList)
 
 MANAGER = "matriarch-web"
-CALL_TIMEOUT = 10.0  # timeout of one call to the API server, in seconds
 SLOTS = 4
 """The number of requests that may list resources at once. Others wait, within their own timeout.
 
@@ -61,7 +60,7 @@ class Kubernetes:
         @asynccontextmanager
         async def client() -> AsyncIterator[Kube]:
             """Its connections serve only this request."""
-            kube = Kube(self.connection.bearing(token), timeout=CALL_TIMEOUT, manager=MANAGER)
+            kube = Kube(self.connection.bearing(token), manager=MANAGER)
             try:
                 yield kube
             finally:
@@ -101,13 +100,21 @@ class KubernetesBackend:
             cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name) if view else None
             serving = owner_of(cluster, clusters.leader(cluster)) if cluster else name
             is_sqlite = cluster is not None and cluster["spec"].get("engine") == "sqlite"
-            operate = not is_sqlite and await may("patch", "DatabaseCluster", serving)
+            patch, query_text, list_events, backup, restore, list_backups = await asyncio.gather(
+                may("patch", "DatabaseCluster", serving),
+                may("get", "Secret", names.insights_secret(serving)),
+                may("list", "Event"),
+                may("create", "Backup"),
+                may("create", "Restore"),
+                may("list", "Backup"),
+            )
+            operate = patch and not is_sqlite
             return {
                 "view": view,
-                "queryText": await may("get", "Secret", names.insights_secret(serving)),
-                "events": await may("list", "Event"),
-                "backup": await may("create", "Backup"),
-                "restore": await may("create", "Restore") and await may("list", "Backup"),
+                "queryText": query_text,
+                "events": list_events,
+                "backup": backup,
+                "restore": restore and list_backups,
                 "promote": operate,
                 "sync": operate,
                 "cancel": operate,

@@ -327,6 +327,24 @@ def test_one_that_runs_without_ever_being_ready_is_replaced_after_a_while() -> N
     assert any(isinstance(a, DeletePod) for a in decide(w.facts(), later).actions)
 
 
+@pytest.mark.parametrize("image", [None, "v2"])
+@pytest.mark.parametrize("pod_ready", [True, False])
+@pytest.mark.parametrize("slow", [names(3)[:1], names(3)[1:2], names(3)[1:], names(3)])
+def test_an_instance_that_answers_too_late_is_left_alone(
+    slow: tuple[str, ...], pod_ready: bool, image: str | None
+) -> None:
+    w = ready(3)
+    w.image = image or w.image
+    instances = tuple(
+        replace(i, agent=None, pod=replace(i.pod, ready=pod_ready, ready_changed=w.now)) if i.name in slow else i
+        for i in w.facts().instances
+    )
+    facts = replace(w.facts(), instances=instances)
+    assert decide(facts, w.now + timedelta(minutes=30)).actions == ()
+    is_replaced = any(isinstance(a, DeletePod) for a in decide(facts, w.now + rollout.SILENT_GIVEN_UP_AFTER).actions)
+    assert is_replaced == (image is not None and not pod_ready)
+
+
 def test_the_restart_annotation_restarts_each_once() -> None:
     w = ready(3)
     w.desired = replace(w.desired, restart="now")

@@ -2,7 +2,7 @@
 
 import { token } from "./session.js";
 
-const TIMEOUT_MS = 30_000; // longer than the server's own timeout, whose message is more useful
+const TIMEOUT_MS = 60_000; // longer than the server's own timeout, whose message is more useful
 
 export class ApiError extends Error {
   /** `status` is 0 if there was no response. */
