@@ -166,7 +166,7 @@ CONFIGURATIONS = (
         "without voters the holder comes back by itself",
         quick=True,
     ),
-    Configuration("reads", READS, (), "clocks: nobody reads from a deposed primary what a newer one replaced"),
+    Configuration("reads", READS, (), "no stale read, with suspension and any mix of silence timeouts"),
     Configuration("halves", HALVES, (), "voters that have the first part of a record whose primary died"),
     Configuration("replace-data", REPLACE, (), "a Restore in place; one agent may be of an older version"),
 )
@@ -212,6 +212,8 @@ MUTANTS = (
     Mutant("door forgets renewals", "M_DOOR_WITHOUT_RENEWAL", "reads", "L3"),
     Mutant("deadline from the answer, not the beat", "M_DEADLINE_FROM_ANSWER", "reads", "T_fence"),
     Mutant("L as short as T_fence", "LEASE=2", "reads", "L > T_fence + kill"),
+    Mutant("resume on an answer of any age", "M_RESUME_ON_ANY_ANSWER", "reads", "suspension"),
+    Mutant("late fence", "KILL=2", "reads", "L > T_fence + kill"),
     Mutant("door counts voters with a gap", "M_DOOR_COUNTS_GAPS", "halves", "decide/ha/fork.py", quick=True),
     Mutant("commits count voters with a gap", "M_COMMITS_COUNT_GAPS", "halves", "names"),
     Mutant("votes count what follows a gap", "M_VOTES_COUNT_GAPS", "halves", "I4"),

@@ -1,10 +1,12 @@
-/* Strict reads: nobody reads from a deposed primary after a newer one acknowledged (L3).
+/* Strict reads: a deposed primary serves no read after a newer one has acknowledged a commit (L3).
  *
- * Discrete time, one unit is 0.8 s: T_fence 2, L 3 (2.4 s for the code's 2.0), and the kill (0.2 s) is
- * rounded up to one. Instants are kept as ages,
- * so time has no end. The holder A of epoch 1, its voters B and C (k = 1); one election, of B. Messages take up
- * to T_fence (later ones support nothing) or get lost; a renewal's request ends within 1 s. Once A ended there is nothing
- * left to see, so nothing goes on. Rates of clocks are not modelled: what L is above T_fence + kill is the reserve for them.
+ * Time is discrete, in units of 0.8 s: T_fence is 2, L is 3 (2.4 s for the code's 2.0), and the time to suspend
+ * PostgreSQL (0.2 s) is rounded up to 1. Instants are kept as ages, so time is unbounded. A is the primary, B and C are
+ * its voters (k = 1), and B is elected. Messages can be late by any time, or lost. Clock drift is not modelled.
+ *
+ * Past its deadline, A is suspended. It resumes with a new deadline, or is killed at any time; release 0.4 kills at
+ * once. A voter promises at any time after its grant has expired. This covers every `failover.silenceTimeout`, a
+ * different one on each member, a change at any moment, and a mix of releases.
  */
 #ifndef T_FENCE
 #define T_FENCE 2	/* decide/ha/election.py: 1.6 s */
@@ -18,7 +20,8 @@
 #define SUSPECT 1	/* earlier than the code's 1.0 s */
 #define CAP (T_FENCE + KILL)	/* older than this is all the same */
 
-bit alive = 1;		/* A's PostgreSQL runs, and serves who is connected */
+bit alive = 1;		/* A has not been killed */
+bit serving = 1;	/* A's PostgreSQL is not suspended */
 byte renewed = 0;	/* age of A's last successful renewal, from when it was sent */
 byte ackd[2];		/* age of the newest beat that this voter granted, from when it was sent */
 byte what[2];		/* on its way: 1 a beat, 2 its answer */
@@ -26,7 +29,7 @@ byte sent[2];		/* its age */
 byte given[2];		/* age of the voter's newest grant */
 bit promised[2];
 byte seen = 0;		/* since B saw the renew time move */
-bit put = 0;		/* a renewal is on its way */
+byte put = 0;		/* in flight: 1 a renewal, 2 its response */
 byte putage = 0;
 bit fresh = 0;		/* the Lease was renewed, and B has not seen it yet */
 bit swapped = 0;
@@ -59,9 +62,9 @@ active proctype Holder() {
 	do
 	:: beat(0) :: beat(1) :: answered(0) :: answered(1)
 	:: d_step { alive && !put -> put = 1; putage = 0 }
-	:: d_step { alive && put && !swapped -> renewed = MIN2(putage, renewed); put = 0; putage = 0; fresh = 1; printf("A: renewed\n") }
-	:: d_step { alive && put && !swapped -> put = 0; putage = 0; fresh = 1 }		/* it landed, the answer is lost */
-	:: d_step { alive && put -> put = 0; putage = 0 }				/* it did not land */
+	:: d_step { alive && put == 1 && !swapped -> put = 2; fresh = 1 }
+	:: d_step { alive && put == 2 -> renewed = MIN2(putage, renewed); put = 0; putage = 0; printf("A: renewed\n") }
+	:: d_step { alive && put -> put = 0; putage = 0 }				/* the request or the response is lost */
 	od
 }
 active proctype Voters() {
@@ -85,9 +88,9 @@ active proctype Voters() {
 	:: d_step { alive && swapped && wait == 0 && !acks -> acks = 1; printf("B: opens its door and acknowledges\n") }
 	od
 }
-active proctype Clock() {	/* the supervisor's kill is not late: KILL is what it may take */
+active proctype Clock() {	/* the supervisor acts within KILL of the deadline */
 	do
-	:: d_step { alive && SUPPORT + 1 < T_FENCE + KILL && (!put || putage == 0) && sent[0] < T_FENCE && sent[1] < T_FENCE ->
+	:: d_step { alive && (!serving || SUPPORT + 1 < T_FENCE + KILL) ->
 		OLDER(renewed); OLDER(ackd[0]); OLDER(ackd[1]); OLDER(given[0]); OLDER(given[1]); OLDER(seen);
 		if :: what[0] -> OLDER(sent[0]) :: else fi;
 		if :: what[1] -> OLDER(sent[1]) :: else fi;
@@ -95,6 +98,12 @@ active proctype Clock() {	/* the supervisor's kill is not late: KILL is what it 
 		if :: wait > 0 -> wait-- :: else fi;
 		printf("-- tick\n") }
 	:: d_step { alive && SUPPORT >= T_FENCE -> alive = 0; printf("A: ended at its deadline\n") }
-	:: d_step { alive && acks -> printf("a client of A reads what B's commit has replaced\n"); assert(false) }
+	:: d_step { alive && serving && SUPPORT >= T_FENCE -> serving = 0; printf("A: suspended\n") }
+#ifdef M_RESUME_ON_ANY_ANSWER
+	:: d_step { alive && !serving && what[0] == 2 -> serving = 1; printf("A: resumes\n") }
+#else
+	:: d_step { alive && !serving && SUPPORT < T_FENCE -> serving = 1; printf("A: resumes\n") }
+#endif
+	:: d_step { alive && serving && acks -> printf("a client of A reads what B's commit has replaced\n"); assert(false) }
 	od
 }

@@ -28,6 +28,7 @@ local worth = {
   Autoscaling = "False",
   OwnCertificate = "False",
   SyncDegraded = "True",
+  PrimarySlow = "True",
   VolumePressure = "True",
   InstanceWarnings = "True",
   PredecessorFound = "True",

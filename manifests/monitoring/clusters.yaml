@@ -65,6 +65,13 @@ spec:
           annotations:
             summary: "A volume of {{ $labels.namespace }}/{{ $labels.cluster }} is nearly full."
             runbook: docs/runbooks/MatriarchVolumePressure.md
+        - alert: MatriarchPrimarySlow
+          expr: max by (namespace, cluster) (matriarch_cluster_condition{type="PrimarySlow", status="True"}) == 1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The primary of {{ $labels.namespace }}/{{ $labels.cluster }} responds slowly. The condition PrimarySlow gives the likely cause."
+            runbook: docs/runbooks/MatriarchPrimarySlow.md
         - alert: MatriarchSyncDegraded
           # Suppressed while the cluster is unavailable, which has its own alert.
           expr: >-

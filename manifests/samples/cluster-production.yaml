@@ -23,7 +23,6 @@ spec:
     size: 200Gi
     storageClassName: fast
   resources:
-    # Do not set a CPU limit: a throttled instance misses its heartbeats.
     requests:
       cpu: 4
       memory: 16Gi

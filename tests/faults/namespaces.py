@@ -65,6 +65,10 @@ def alive(pid: int) -> bool:
     return False
 
 
+def is_suspended(pid: int) -> bool:
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
+
+
 class Pod:
     """`folder` stands for volume and run folder. Pids are those of the outside unless said otherwise.
 

@@ -16,7 +16,7 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.heartbeat.messages import HeartbeatState
 from matriarch.decide.ha.election import T_FENCE
 from matriarch.decide.ha.member import Member
-from tests.faults.namespaces import Network, Pod, alive, wait_for
+from tests.faults.namespaces import Network, Pod, alive, is_suspended, wait_for
 
 MEMBERS = [Member(f"orders-{n}", f"{n}{n}") for n in range(1, 4)]
 
@@ -101,7 +101,7 @@ def trio(tmp_path: Path) -> Iterator[Trio]:
 def test_all_hear_each_other_and_the_holder_lives_on_its_voters_answers(trio: Trio) -> None:
     postmaster = trio.lead()
     time.sleep(2.5)  # well beyond T_fence without any renewal
-    assert alive(postmaster)
+    assert not is_suspended(postmaster)
     now = boottime()
     for number in range(3):
         for other in {0, 1, 2} - {number}:
@@ -113,17 +113,19 @@ def test_all_hear_each_other_and_the_holder_lives_on_its_voters_answers(trio: Tr
     assert trio.pods[0].call("state")["fences"] == 0
 
 
-def test_cut_off_silently_it_ends_before_its_voters_leases_do(trio: Trio) -> None:
+def test_an_isolated_primary_is_suspended_before_the_peer_leases_end(trio: Trio) -> None:
     postmaster = trio.lead()
     trio.network.cut(1)
-    wait_for(lambda: not alive(postmaster))
+    wait_for(lambda: is_suspended(postmaster))
     ended = boottime()
     for number in (1, 2):
         view = trio.view(number)
         assert view["granted_until"] + 0.2 * SECOND > ended  # one machine here, so the clocks compare
         assert trio.peer(number, 0)["presence"] == "connected"  # silence is no refusal
     trio.pods[0].child("matriarch.agent.heartbeat")
-    assert "the fencing deadline passed" in trio.pods[0].said
+    wait_for(lambda: "the fencing deadline passed" in trio.pods[0].said)
+    trio.network.heal(1)  # no voter has promised, so the primary may continue
+    wait_for(lambda: not is_suspended(postmaster))
 
 
 @pytest.mark.parametrize("victim", ["agent", "both voters' agents"])
@@ -132,7 +134,7 @@ def test_without_an_agent_the_heartbeat_goes_on(trio: Trio, victim: str) -> None
     for pod in trio.pods[:1] if victim == "agent" else trio.pods[1:]:
         os.kill(pod.child("stand_in_agent"), signal.SIGSTOP)
     time.sleep(2.5)
-    assert alive(postmaster)
+    assert not is_suspended(postmaster)
 
 
 def test_a_killed_heartbeat_costs_no_primary_while_its_agent_lives(trio: Trio) -> None:
@@ -142,7 +144,7 @@ def test_a_killed_heartbeat_costs_no_primary_while_its_agent_lives(trio: Trio) -
         os.kill(former, signal.SIGKILL)
         trio.pods[number].child("matriarch.agent.heartbeat", other_than=former)
         time.sleep(2)
-        assert alive(postmaster)
+        assert not is_suspended(postmaster)
     assert trio.view(0)["sequence"] == trio.states[0].sequence  # its agent told the new one
 
 
@@ -176,7 +178,7 @@ def test_with_both_voters_promised_the_holder_ends_and_learns_of_the_promise(tri
     trio.beat(2, promised=5)
     last = max(trio.view(number)["granted_until"] or 0 for number in (1, 2))
     trio.when(0, lambda v: v["promise_heard"] == 5)
-    wait_for(lambda: not alive(postmaster))
+    wait_for(lambda: is_suspended(postmaster))
     assert boottime() < last + 0.2 * SECOND
     assert max(trio.view(number)["granted_until"] or 0 for number in (1, 2)) == last
 
@@ -192,7 +194,7 @@ def test_fenced_is_heard_without_waiting_for_a_beat(trio: Trio) -> None:
 def test_a_holder_that_hears_nothing_ends_although_its_beats_arrive(trio: Trio) -> None:
     postmaster = trio.lead()
     trio.network.deafen(1)
-    wait_for(lambda: not alive(postmaster))
+    wait_for(lambda: is_suspended(postmaster))
     assert boottime() - trio.peer(1, 0)["heard"] < T_FENCE
 
 
@@ -203,7 +205,7 @@ def test_a_link_that_heals_in_time_costs_nothing(trio: Trio) -> None:
         time.sleep(0.8)
         trio.network.heal(1)
         time.sleep(1)
-    assert alive(postmaster)
+    assert not is_suspended(postmaster)
     assert trio.pods[0].call("state")["fences"] == 0
 
 
@@ -214,5 +216,5 @@ def test_a_stranger_with_another_key_is_nobody(trio: Trio) -> None:
         former = trio.pods[number].child("matriarch.agent.heartbeat")
         os.kill(former, signal.SIGKILL)
         trio.pods[number].child("matriarch.agent.heartbeat", other_than=former)
-    wait_for(lambda: not alive(postmaster))
+    wait_for(lambda: is_suspended(postmaster))
     assert trio.pods[0].child("matriarch.agent.heartbeat")

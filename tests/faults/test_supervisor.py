@@ -16,7 +16,17 @@ import pytest
 
 from matriarch.agent.clock import boottime
 from matriarch.postgres.volume_lock import VolumeLock
-from tests.faults.namespaces import AS_USER, ENVIRONMENT, USER, Pod, alive, children, command_line, wait_for
+from tests.faults.namespaces import (
+    AS_USER,
+    ENVIRONMENT,
+    USER,
+    Pod,
+    alive,
+    children,
+    command_line,
+    is_suspended,
+    wait_for,
+)
 
 # a postmaster with a backend in a session of its own, as PostgreSQL's backends are
 POSTMASTER = ["/bin/sh", "-c", "setsid sleep 1001 & exec sleep 1000"]
@@ -55,7 +65,7 @@ def test_it_starts_its_two_and_postgres_at_the_agents_word(pod: Pod) -> None:
     assert not state["armed"]
     postmaster, backend = start_postmaster(pod)
     assert os.getsid(postmaster) == postmaster
-    assert os.getpriority(os.PRIO_PROCESS, postmaster) == 5
+    assert os.getpriority(os.PRIO_PROCESS, postmaster) == 19
     assert os.getpriority(os.PRIO_PROCESS, pod.child("stand_in_heartbeat")) == 0
     assert "already running" in pod.try_call("start_postgres", POSTMASTER, {})["error"]
     assert alive(backend)
@@ -146,9 +156,11 @@ def test_past_the_deadline_everything_ends_and_starts_again_in_place(pod: Pod) -
     pid1, heartbeat, agent = pod.pid1, pod.child("stand_in_heartbeat"), pod.child("stand_in_agent")
     deadline = pod.deadline_in(0.5)
     pod.call("arm")
-    wait_for(lambda: not alive(backend) and not alive(postmaster) and not alive(agent) and not alive(heartbeat))
-    late = boottime() - deadline
-    assert 0 <= late < 200e6
+    wait_for(lambda: is_suspended(backend) and is_suspended(postmaster))
+    assert 0 <= boottime() - deadline < 200e6
+    pod.call("extend_suspension", 10**9)
+    wait_for(lambda: not any(map(alive, (backend, postmaster, agent, heartbeat))), 10)
+    assert boottime() - deadline >= 6e9
     pod.child("stand_in_heartbeat", other_than=heartbeat)
     pod.child("stand_in_agent", other_than=agent)
     pod.forget_agent()
@@ -158,15 +170,18 @@ def test_past_the_deadline_everything_ends_and_starts_again_in_place(pod: Pod) -
     start_postmaster(pod)
 
 
-def test_a_later_deadline_saves_it_and_a_stopped_process_is_ended_too(pod: Pod) -> None:
+def test_only_a_future_deadline_ends_a_suspension(pod: Pod) -> None:
     postmaster, backend = start_postmaster(pod)
-    pod.deadline_in(0.4)
+    pod.deadline_in(0.5)
     pod.call("arm")
-    pod.deadline_in(0.8)
-    os.kill(backend, signal.SIGSTOP)
-    time.sleep(0.6)
-    assert alive(postmaster)
-    wait_for(lambda: not alive(backend) and not alive(postmaster), 1)
+    wait_for(lambda: is_suspended(backend))
+    time.sleep(0.1)
+    pod.deadline_in(-0.05)
+    pod.call("state")
+    assert is_suspended(backend)
+    pod.deadline_in(50)
+    wait_for(lambda: not is_suspended(backend) and not is_suspended(postmaster))
+    assert pod.call("state")["fences"] == 0
 
 
 def test_frozen_past_its_deadline_it_acts_first_thing_but_believes_a_newer_word(pod: Pod) -> None:
@@ -182,7 +197,7 @@ def test_frozen_past_its_deadline_it_acts_first_thing_but_believes_a_newer_word(
     wait_for(lambda: boottime() > second + 200e6)
     assert alive(postmaster)
     os.kill(pod.pid1, signal.SIGCONT)
-    wait_for(lambda: not alive(postmaster), 0.2)
+    wait_for(lambda: is_suspended(postmaster), 0.2)
 
 
 def lock_is_free(path: Path) -> bool:

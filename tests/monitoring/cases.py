@@ -129,6 +129,12 @@ OF_CLUSTERS = (
         "A volume of prod/orders is nearly full.",
     ),
     *_condition(
+        "MatriarchPrimarySlow",
+        "warning",
+        condition("PrimarySlow", "True", "SlowDisk"),
+        "The primary of prod/orders responds slowly. The condition PrimarySlow gives the likely cause.",
+    ),
+    *_condition(
         "MatriarchSyncDegraded",
         "warning",
         _ALONE,

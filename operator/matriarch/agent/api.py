@@ -19,6 +19,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.peers import PORT
 from matriarch.agent.primary import switchover_routing, upstream
 from matriarch.agent.primary.demotion import check_switchover_target
+from matriarch.agent.primary.successors import is_healthy_voter
 from matriarch.agent.probes import PORT as PROBES
 from matriarch.agent.probes import Probes
 from matriarch.agent.standby.reconnect import reconnect
@@ -133,6 +134,8 @@ class Api:
         return found
 
     async def prevote(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
+        if body.get("test_health"):  # sent to this route, because older agents answer it too
+            return {"healthy": await is_healthy_voter(self._instance)}
         return await voting.prevote(self._instance, int(body["epoch"]))
 
     async def promise(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:

@@ -8,8 +8,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from matriarch.agent.clock import SECOND
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused
+from matriarch.decide.ha.timeouts import FailoverTimeouts
 from matriarch.decide.ha.voters import DesiredQuorum
 from matriarch.decide.replica_cluster import promotion
 from matriarch.postgres.config.client_rules import normalize_rules
@@ -184,6 +186,7 @@ class ClusterConfig:
     delays: Mapping[str, int] = field(default_factory=dict)  # instance → replay delay in seconds
     cascading: Mapping[str, str] = field(default_factory=dict)  # instance → its relay, or empty for any voter
     strict_reads: bool = True
+    failover: FailoverTimeouts = field(default_factory=FailoverTimeouts)
     parameters: Mapping[str, str] = field(default_factory=dict)
     preload: tuple[str, ...] = ()
     database: str = "app"
@@ -230,6 +233,7 @@ class ClusterConfig:
                 delays={str(k): int(v) for k, v in (doc.get("delays") or {}).items()},
                 cascading={str(k): str(v) for k, v in (doc.get("cascading") or {}).items()},
                 strict_reads=doc.get("reads", "strict") == "strict",
+                failover=_failover_timeouts(doc.get("failover")),
                 parameters={str(k): str(v) for k, v in (doc.get("parameters") or {}).items()},
                 preload=tuple(map(str, doc.get("extensions_preload") or ())),
                 database=str(doc["database"]),
@@ -259,3 +263,9 @@ class ClusterConfig:
         if not isinstance(doc, dict):
             raise ValueError(f"ConfigMap {manifest['metadata']['name']} has no {CONFIG_KEY}")
         return cls.parse(doc), doc
+
+
+def _failover_timeouts(seconds: Mapping[str, float] | None) -> FailoverTimeouts:
+    if seconds is None:
+        return FailoverTimeouts()
+    return FailoverTimeouts(int(seconds["stallTimeout"] * SECOND), int(seconds["silenceTimeout"] * SECOND))

@@ -25,6 +25,7 @@ from matriarch.agent.postgres.facts import ServerStatus
 from matriarch.agent.postgres.server import Server
 from matriarch.agent.primary.routing import Routing
 from matriarch.agent.state import (
+    ApiLatency,
     CollationState,
     ConfigRead,
     ElectionState,
@@ -44,6 +45,7 @@ from matriarch.decide.ha.election import LeaderLiveness, Voter
 from matriarch.decide.ha.guard import guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.timeouts import FailoverTimeouts
 from matriarch.decide.instance.frozen import BELIEVED_FOR
 from matriarch.decide.instance.lost_poolers import PoolerEndpoint
 from matriarch.kube.client import Kube
@@ -74,6 +76,7 @@ class Instance:
     server_role: ServerRole = "stopped"  # the role last started or observed
     busy: str = ""
     terminating: bool = False
+    api_latency: ApiLatency = field(default_factory=ApiLatency)
     config_read: ConfigRead = field(default_factory=ConfigRead)
     postgres: PostgresState = field(default_factory=PostgresState)
     settings: SettingsState = field(default_factory=SettingsState)
@@ -101,6 +104,10 @@ class Instance:
     @property
     def is_holder(self) -> bool:
         return self.me is not None and self.lease is not None and self.lease.holder == self.me
+
+    @property
+    def timeouts(self) -> FailoverTimeouts:
+        return self.config.failover if self.config is not None else FailoverTimeouts()
 
     @property
     def api_unavailable(self) -> bool:
@@ -240,6 +247,7 @@ class Instance:
             granted_until=granted,
             fenced=peer.fenced if peer else 0,
             gone=peer is not None and peer.presence == "refused",
+            extra_silence=self.timeouts.extra_silence,
         )
 
     def voter(self) -> Voter | None:
@@ -290,7 +298,7 @@ class Instance:
         """Poll PostgreSQL and record the result. Return None if it does not respond."""
         status = await self.server.queries.status(timeout=timeout)
         if status is not None:
-            self.postgres.status = status
+            self.postgres.status, self.postgres.status_at = status, boottime()
             self.postgres.system_identifier = status.system_identifier
             before_promotion = (
                 status.in_recovery and self.server.handle.is_primary

@@ -180,6 +180,8 @@ class Loop:
             yields_leadership=instance.yields_leadership,
             outdated=instance.fencing.stale_reason,
             api_unavailable=instance.api_unavailable,
+            api_allowance=instance.api_latency.allowance,
+            heartbeats_stopped=instance.fencing.heartbeats_stopped,
             settled=instance.leases.settled,
             following=instance.responsive_voters(SECOND),
         )

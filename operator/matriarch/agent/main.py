@@ -24,6 +24,7 @@ from matriarch.agent.heartbeat.client import HeartbeatClient
 from matriarch.agent.heartbeat.clock_jump import watch_clock
 from matriarch.agent.heartbeat.failure_detector import MISSED
 from matriarch.agent.instance import Instance
+from matriarch.agent.kube import AdaptiveKube
 from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
@@ -51,7 +52,6 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.kube.client import Kube
 
 log = logging.getLogger("matriarch.agent")
 
@@ -182,6 +182,7 @@ class Agent:
     async def _candidacy(self) -> None:
         """Check for a failed primary on each heartbeat view and when one is overdue, and run an election if needed."""
         instance, failures, wait = self.instance, 0, TICK_INTERVAL
+        node = heartbeat_loss.NodeProbe(instance)
         while True:
             await instance.heartbeat.next_view(wait)
             self.elect_now.clear()
@@ -207,6 +208,9 @@ class Agent:
                 if await heartbeat_loss.only_beats_are_lost(instance):
                     instance.report.warnings["heartbeats"] = heartbeat_loss.message(instance)
                     raise candidate.ElectionDeferred(instance.report.warnings["heartbeats"], 1.0)
+                if await node.primary_is_starved():
+                    instance.election.refusal = "the primary's heartbeats are late, but its node responds"
+                    continue
                 won = await candidate.run_election(instance)
                 if won is not None:
                     self._won(won)
@@ -276,7 +280,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     files.keep_address(env.pod_ip)
     supervisor = await SupervisorClient.connect()
     heartbeat = await HeartbeatClient.connect()
-    kube = Kube.connect(timeout=5.0, manager="matriarch-agent")
+    kube = AdaptiveKube.connect(timeout=5.0, manager="matriarch-agent")
     tls = Tls()
 
     def keep(state: LeaseState) -> None:
@@ -291,6 +295,7 @@ async def connect(env: Environment) -> tuple[Instance, Tls]:
     instance = Instance(
         env, files, kube, leases, supervisor, heartbeat, server, Routing(kube, env), peers, addresses=addresses
     )
+    instance.api_latency = kube.latency
     await server.datadir.recover_interrupted()
     if await _holds_data(server):
         known = await asyncio.to_thread(files.ensure_incarnation, env.claim_uid)

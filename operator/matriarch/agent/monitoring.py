@@ -30,7 +30,7 @@ GRANT_INTERVAL = 60.0
 RETRY_INTERVAL = 10.0
 
 # The kernel kills the monitor when the agent dies, so that a restarted agent finds the ports free.
-_COMMAND = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", "10", sys.executable, "-m", "matriarch.monitor")
+_COMMAND = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", "19", sys.executable, "-m", "matriarch.monitor")
 
 
 class MonitorProcess:

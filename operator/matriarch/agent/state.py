@@ -6,12 +6,14 @@ Timestamps of type `int` are boot-time nanoseconds.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
-from matriarch.agent.clock import boottime
+from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.postgres.facts import ServerStatus
+from matriarch.decide.ha.canary import Wait
 from matriarch.decide.ha.guard import Guard
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.transitions import Role
@@ -29,10 +31,24 @@ class ConfigRead:
 
 
 @dataclass(slots=True)
+class ApiLatency:
+    """How long the API server's latest responses took. Owned by `kube.py`."""
+
+    recent: deque[int] = field(default_factory=lambda: deque(maxlen=4))
+
+    @property
+    def allowance(self) -> int:
+        """The time to add to a wait for an API request, or for the requests of another member."""
+        slowest = max(self.recent, default=0)
+        return min(3 * slowest, 15 * SECOND) if slowest > SECOND // 4 else 0
+
+
+@dataclass(slots=True)
 class PostgresState:
     """What the agent knows about the PostgreSQL server, apart from its role."""
 
     status: ServerStatus | None = None  # the latest poll result
+    status_at: int = 0  # when that result arrived
     system_identifier: str = ""
     started_as_primary: bool = False  # whether the server was last started or promoted as primary
     restart_pending: bool = False  # the checkpoint before a requested restart is running
@@ -109,6 +125,7 @@ class PrimaryState:
     frozen_replicas: dict[str, int] = field(default_factory=dict)  # replica → when it reported being frozen
     relayed_lsns: dict[str, int] = field(default_factory=dict)  # cascading replica → its LSN
     stuck_reason: str = ""  # why commits fail, if a failover would not help or is impossible
+    slow_cause: Wait | None = None  # what recent commits and logins waited for, if they were slow
     sync_commit_warnings: tuple[str, ...] = ()  # status warnings about commits that do not wait for replicas
     bootstrap_warnings: tuple[str, ...] = ()  # status warnings about objects that were possibly created by mistake
     xid_age_warnings: tuple[str, ...] = ()  # status warnings about databases that need a vacuum or a reindex
@@ -133,6 +150,7 @@ class VolumeState:
 
     space: Space = field(default_factory=Space)  # the volume's usage at the last poll
     read_only: bool = False  # the volume is read-only after disk errors, and PostgreSQL is not running
+    write_test: asyncio.Task[bool] | None = None  # the latest test of whether the volume completes writes
     kept_data: tuple[str, ...] = ()  # UIDs of the Restores whose replaced data is still on this volume
     archive: dict[str, Any] | None = None  # the archiver's latest status, or None if nothing is archived
 

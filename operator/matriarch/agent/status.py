@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.postgres.facts import ServerStatus, WalSender
 from matriarch.agent.replica_cluster.wal_retention import site_positions
 from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
@@ -14,16 +15,28 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import format_lsn
 
+STATUS_VALID_FOR = 30 * SECOND
+
+
+async def _server_state(instance: Instance) -> tuple[ServerStatus | None, list[WalSender]]:
+    """Poll PostgreSQL. A server that responds late is still running, so its recent results stand in."""
+    if instance.server_role not in ("primary", "standby"):
+        return None, []
+    queries = instance.server.queries
+    if (status := await instance.poll_postgres()) is not None:
+        try:
+            return status, await queries.replication()
+        except MatriarchError:
+            return status, queries.last_senders
+    last, is_recent = instance.postgres.status, boottime() - instance.postgres.status_at < STATUS_VALID_FOR
+    if last is None or not is_recent or instance.postgres.stopping or not instance.accepts_clients:
+        return None, []
+    return (last, queries.last_senders) if last.in_recovery == (instance.server_role == "standby") else (None, [])
+
 
 async def instance_status(instance: Instance) -> dict[str, Any]:
-    """Poll PostgreSQL and return the current status, within about a second."""
-    status = await instance.poll_postgres() if instance.server_role in ("primary", "standby") else None
-    senders: list[WalSender] = []
-    if status is not None:
-        try:
-            senders = await instance.server.queries.replication()
-        except MatriarchError:
-            senders = []
+    """Poll PostgreSQL and return the current status, within a few seconds."""
+    status, senders = await _server_state(instance)
     lease, me, env = instance.lease, instance.me, instance.env
     role = "none" if status is None else "replica" if status.in_recovery else "primary"
     lsn = status.position.lsn if status else 0
@@ -89,6 +102,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "refusal": instance.election.refusal,
         "outdated": instance.fencing.stale_reason,
         "stuck": instance.primary.stuck_reason if role == "primary" else "",
+        "slow": instance.primary.slow_cause,
         "warnings": sorted(
             (
                 *instance.report.warnings.values(),
@@ -174,6 +188,6 @@ def _disk(instance: Instance) -> dict[str, Any]:
 async def _logical(instance: Instance) -> list[str]:
     """Return the logical slots that would be usable here after a promotion."""
     try:
-        return sorted(s.name for s in await instance.server.logical.failover_slots() if s.usable)
+        return sorted(s.name for s in await instance.server.logical.failover_slots(timeout=1.0) if s.usable)
     except MatriarchError:
         return []

@@ -11,6 +11,7 @@ from matriarch.agent import config_reader
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
+from matriarch.agent.kube import SLOW_RESPONSE
 from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.instance.lost_poolers import PoolerEndpoint
@@ -42,6 +43,7 @@ async def watch_config(instance: Instance) -> None:
     async for kind, obj in instance.kube.watch("ConfigMap", env.namespace, name=f"{env.cluster}-config"):
         if kind != "DELETED":
             config_reader.adopt_config(instance, obj)
+            await instance.supervisor.extend_suspension(instance.timeouts.extra_silence)
 
 
 async def watch_slices(instance: Instance) -> None:
@@ -109,7 +111,8 @@ async def poll_lease(instance: Instance, *, every: float = 5.0, retry_after: flo
                     break
         checked_epoch = max((p.epoch for p in instance.view.peers), default=0)
         try:
-            await instance.leases.read(wait=2.0)
+            # After a failure, wait long enough to find out whether the API server is only slow.
+            await instance.leases.read(wait=SLOW_RESPONSE if "api" in instance.report.warnings else 2.0)
             instance.report.warnings.pop("api", None)
         except LeaseChanged as e:
             instance.report.warnings["api"] = str(e)

@@ -2,6 +2,6 @@
 
 PROBLEM_WHEN_TRUE = frozenset({
     "Advice", "InstanceWarnings", "PossibleLoss", "ReplacedDataKept", "Restoring", "Stalled", "SyncDegraded",
-    "VolumePressure", "PredecessorFound",
+    "VolumePressure", "PredecessorFound", "PrimarySlow",
 })  # fmt: skip
 """Conditions that indicate a problem when True. Reconciling never does, and all others do when False."""

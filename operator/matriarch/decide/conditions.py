@@ -88,10 +88,10 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
         found.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
     if facts.desired.poolers:
         found.append(_pooler(facts))
-    if advice := [*facts.desired.advice, *filter(None, [_throttled(facts)])]:
-        found.append(
-            Condition("Advice", "True", "ReviewSpec" if facts.desired.advice else "CpuLimited", " ".join(advice))
-        )
+    if (slow := _primary_slow(facts)) is not None:
+        found.append(slow)
+    if facts.desired.advice:
+        found.append(Condition("Advice", "True", "ReviewSpec", " ".join(facts.desired.advice)))
     warnings = [f"{i.name}: {w}" for i in facts.instances if i.agent is not None for w in i.agent.warnings]
     if warnings:
         found.append(Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:1024]))
@@ -113,24 +113,22 @@ def possible_loss(facts: ClusterSnapshot) -> Condition | None:
     return _lost(facts, facts.lease) if facts.lease is not None else None
 
 
-def _throttled(facts: ClusterSnapshot) -> str:
-    """Return advice about a CPU limit that the spec does not request, or an empty string.
-
-    Outdated Pods are ignored, because their limit may come from an earlier spec.
-    """
-    limits = {
-        i.name: i.pod.cpu_limit
-        for i in facts.instances
-        if i.pod is not None and i.pod.cpu_limit and i.pod.hash == i.wanted_hash and not facts.desired.cpu_limit
-    }
-    if not limits:
-        return ""
-    return (
-        f"The namespace gives {', '.join(limits)} a CPU limit of {next(iter(limits.values()))}. CPU "
-        "throttling delays heartbeats and can cause failovers. Remove cpu from the default limits of the "
-        "LimitRange, or from the webhook that sets it, then restart the cluster by setting its annotation "
-        "matriarch.dev/restart to a new value."
-    )
+def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
+    """Return the PrimarySlow condition while the primary reports slow commits or logins."""
+    primary = facts.get(facts.holder) if facts.holder else None
+    if primary is None or primary.agent is None or not primary.agent.slow:
+        return None
+    limit = primary.pod.cpu_limit if primary.pod is not None else ""
+    match primary.agent.slow:
+        case "cpu" if limit:
+            reason, cause = "CpuLimited", f"CPU. Reduce the load, or raise its CPU limit of {limit}"
+        case "cpu":
+            reason, cause = "CpuContention", "CPU. Reduce the load on its node, or raise its CPU request"
+        case "disk":
+            reason, cause = "SlowDisk", "its volume. Reduce the writes, or use faster storage"
+        case _:
+            reason, cause = "SlowResponses", "a lock or a hung process. Check pg_stat_activity and its log"
+    return Condition("PrimarySlow", "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}.")
 
 
 def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:

@@ -14,7 +14,7 @@ import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import aiohttp
 
@@ -68,7 +68,7 @@ class Kube:
         manager: str = "matriarch",
         kubeconfig: str | Path | None = None,
         context: str | None = None,
-    ) -> Kube:
+    ) -> Self:
         """Create a client from the Pod's service account, or otherwise from a kubeconfig.
 
         `timeout` limits a whole call, in seconds. `writes` overrides it for mutating calls, which can take longer.

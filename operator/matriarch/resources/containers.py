@@ -69,8 +69,7 @@ def override_resources(defaults: Mapping[str, Any], given: Mapping[str, Any]) ->
 def with_quota_limits(resources: Object, spec: DatabaseClusterSpec, memory: str = DEFAULT_MEMORY_LIMIT) -> Object:
     """Add missing CPU and memory limits if the instances have both.
 
-    A CPU limit harms an instance, so a user who sets one most likely has a ResourceQuota, which then refuses every
-    container without limits.
+    A user who sets both may have a ResourceQuota, which refuses every container without limits.
     """
     instance = (spec.resources.limits if spec.resources else None) or {}
     if not {"cpu", "memory"} <= instance.keys():

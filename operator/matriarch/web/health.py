@@ -10,7 +10,7 @@ from matriarch.web import models
 from matriarch.web.responses import NEEDED
 
 CHECKS: Mapping[Literal["database", "replication", "backups", "storage"], tuple[str, ...]] = {
-    "database": ("Available", "Ready", "PoolerAvailable"),
+    "database": ("Available", "Ready", "PoolerAvailable", "PrimarySlow"),
     "replication": ("ReplicasHealthy", "SyncDegraded", "FollowsSource"),
     "backups": (*NEEDED, "Shipping"),
     "storage": ("VolumePressure",),

@@ -131,17 +131,14 @@ async def test_a_pooler_comes_changes_and_goes(cluster_world: ClusterWorld) -> N
     assert not [key for key in objects["Secret", "orders-app"]["data"] if key.startswith("pooler")]
 
 
-async def test_a_cpu_limit_that_the_namespace_sets_is_told(cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
+async def test_a_default_cpu_limit_is_accepted(cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
     limits = {"limits": [{"type": "Container", "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "100m"}}]}
     metadata = {"name": "house", "namespace": cluster_world.namespace}
     made = {"apiVersion": "v1", "kind": "LimitRange", "metadata": metadata, "spec": limits}
     kubectl.run("create", "-f", "-", stdin=json.dumps(made))
     await cluster_world.create()
     await cluster_world.reconcile(2)
-    advice = await cluster_world.condition("Advice")
-    assert advice is not None
-    assert "orders-1, orders-2, orders-3" in advice["message"]
-    assert "LimitRange" in advice["message"]
+    assert await cluster_world.condition("Advice") is None
     pods = [(await cluster_world.get("Pod", f"orders-{n}") or {})["metadata"]["uid"] for n in (1, 2, 3)]
     await cluster_world.reconcile(2)
     assert [(await cluster_world.get("Pod", f"orders-{n}") or {})["metadata"]["uid"] for n in (1, 2, 3)] == pods

@@ -17,7 +17,6 @@ from matriarch.decide.conditions import Condition, cluster_conditions, condition
 from matriarch.decide.ha.lease import Loss
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.timeline import WalPosition
-from matriarch.resources.names import RESTART
 from tests.unit.support.cluster_world import START, World, names, world
 
 
@@ -184,21 +183,19 @@ def test_advice_is_given_and_taken_back() -> None:
     assert "Advice" not in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
 
 
-def test_a_cpu_limit_that_nobody_asked_for_is_told() -> None:
+@pytest.mark.parametrize(
+    ("slow", "limit", "reason"),
+    [("", "500m", None), ("cpu", "500m", "CpuLimited"), ("cpu", "", "CpuContention"), ("disk", "1", "SlowDisk")],
+)
+def test_a_slow_primary_is_reported_and_stays_ready(slow: str, limit: str, reason: str | None) -> None:
     w = ready(3)
-    w.pods["orders-2"] = replace(w.pods["orders-2"], cpu_limit="500m")
-
-    def told() -> str:
-        found = cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)
-        return next((c.message for c in found if c.type == "Advice"), "")
-
-    assert "gives orders-2 a CPU limit of 500m" in told()
-    assert f"annotation {RESTART}" in told(), "how a cluster is restarted"
-    w.desired = replace(w.desired, cpu_limit="1")
-    assert told() == "", "the spec's own has its own advice"
-    w.desired = replace(w.desired, cpu_limit="")
-    w.image = "v2"
-    assert told() == "", "it may be of the spec of before"
+    w.pods["orders-1"] = replace(w.pods["orders-1"], cpu_limit=limit)
+    primary, *replicas = w.facts().instances
+    facts = replace(w.facts(), instances=(replace(primary, agent=replace(primary.agent, slow=slow)), *replicas))
+    found = {c.type: c for c in cluster_conditions(facts, assess(facts, w.memory, None, w.now), w.now)}
+    assert (found["PrimarySlow"].reason if "PrimarySlow" in found else None) == reason
+    assert found["Ready"].status == found["Available"].status == "True"
+    assert "Advice" not in found
 
 
 def test_creation_names_what_it_waits_for() -> None:

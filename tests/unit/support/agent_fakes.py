@@ -22,6 +22,9 @@ class FakeServer(SimpleNamespace):
             return self
         raise AttributeError(name)
 
+    def is_busy(self) -> bool:
+        return False
+
     async def icu_changed(self) -> bool:
         return False
 

@@ -98,6 +98,10 @@ spec:
                   message: 'primary does not apply to engine sqlite, because a SQLite database is one file on one volume:
                     remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.primary))'
+                - fieldPath: .failover
+                  message: 'failover does not apply to engine sqlite, because a SQLite database is one file on one volume:
+                    remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.failover))'
                 - fieldPath: .replica
                   message: 'replica does not apply to engine sqlite, because a SQLite database is one file on one volume:
                     remove it'
@@ -1010,6 +1014,30 @@ spec:
                         - strict
                         - bounded
                       type: string
+                failover:
+                  description: When a primary is replaced, as durations such as `30s` or `2m`. A change restarts nothing.
+                  type: object
+                  x-kubernetes-validations:
+                    - fieldPath: .stallTimeout
+                      message: 'stallTimeout is out of range: set a duration from 2s to 1h'
+                      rule: '!has(self.stallTimeout) || (duration(self.stallTimeout) >= duration(''2s'') && duration(self.stallTimeout)
+                        <= duration(''1h''))'
+                    - fieldPath: .silenceTimeout
+                      message: 'silenceTimeout is out of range: set a duration from 2s to 1h'
+                      rule: '!has(self.silenceTimeout) || (duration(self.silenceTimeout) >= duration(''2s'') && duration(self.silenceTimeout)
+                        <= duration(''1h''))'
+                  properties:
+                    stallTimeout:
+                      description: How long a running primary may make no progress. Defaults to `15s`, and doubles after each
+                        recent stall.
+                      maxLength: 16
+                      pattern: ^([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3}$
+                      type: string
+                    silenceTimeout:
+                      description: How long the primary's node may be unreachable. Defaults to `2s`.
+                      maxLength: 16
+                      pattern: ^([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3}$
+                      type: string
                 replica:
                   description: Replica cluster settings, for following another site.
                   required:
@@ -1383,7 +1411,7 @@ spec:
                         pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                     limits:
-                      description: 'Resource limits. A CPU limit causes a warning: throttling delays heartbeats.'
+                      description: 'Resource limits, such as `cpu: 2` and `memory: 4Gi`.'
                       maxProperties: 16
                       type: object
                       additionalProperties:
@@ -3138,6 +3166,14 @@ spec:
                           type: string
                     reads:
                       type: string
+                    failover:
+                      description: The failover timeouts.
+                      type: object
+                      properties:
+                        stallTimeout:
+                          type: string
+                        silenceTimeout:
+                          type: string
                     healthCheck:
                       description: How often the controller polls each instance. Failover does not depend on it.
                       type: object
@@ -3969,6 +4005,8 @@ spec:
                   type: string
                 lastFailoverAt:
                   format: date-time
+                  type: string
+                lastFailoverCause:
                   type: string
                 switchover:
                   description: The last planned switchover.

@@ -1108,7 +1108,7 @@ spec:
                                 pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                             limits:
-                              description: 'Resource limits. A CPU limit causes a warning: throttling delays heartbeats.'
+                              description: 'Resource limits, such as `cpu: 2` and `memory: 4Gi`.'
                               maxProperties: 16
                               type: object
                               additionalProperties:

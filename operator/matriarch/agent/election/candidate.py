@@ -31,6 +31,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha import lease_changes, lease_codec
 from matriarch.decide.ha.election import (
     LONG_REPLAY,
+    SUSPECT,
     Candidate,
     VoteResponse,
     gate_opens_at,
@@ -40,6 +41,7 @@ from matriarch.decide.ha.election import (
     shortfall,
     to_replay,
 )
+from matriarch.decide.ha.failover_cause import election_cause
 from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.lease_codec import LeaseRead
 from matriarch.decide.ha.member import Member
@@ -47,7 +49,8 @@ from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
 
-PREVOTE_WAIT = 0.4
+PREVOTE_WAIT, SLOW_PREVOTE_WAIT = 0.4, 3.0
+"""Seconds to wait for a pre-vote. The longer time applies to a voter whose heartbeat process responds."""
 PROMISE_WAIT = 4.0
 SWITCHOVER_TARGET_WAIT = 1_500_000_000
 """Nanoseconds that voters wait before an election, so that a switchover target can take over or the primary reclaim."""
@@ -85,7 +88,7 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
         return VoteResponse(
             yes=False, why=f"epoch {instance.election.promised} was promised to another candidate", wait=left
         )
-    left = instance.leases.renewal_seen + SWITCHOVER_TARGET_WAIT - boottime()
+    left = instance.leases.renewal_seen + SWITCHOVER_TARGET_WAIT + instance.api_latency.allowance - boottime()
     if voter.lease.switchover_target is not None and left > 0:
         return VoteResponse(
             yes=False, why=f"{voter.lease.switchover_target.instance} is the switchover target", wait=left
@@ -274,7 +277,7 @@ async def acquire_lease(
         if instance.election.promised != epoch:
             raise ElectionDeferred(f"epoch {instance.election.promised} was promised during this election", _jitter())
         try:
-            wanted = take_over(lease, me, epoch, position, new_nonce())
+            wanted = replace(take_over(lease, me, epoch, position, new_nonce()), cause=election_cause(lease, evidence))
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
         except LeaseChanged as e:
             raise ElectionDeferred(str(e), _jitter()) from None
@@ -340,8 +343,10 @@ async def _prevotes(instance: Instance, lease: LeaseState, epoch: int) -> list[B
 
 
 async def _prevote_of(instance: Instance, member: Member, epoch: int) -> Ballot | None:
+    peer = instance.peer(member.instance)
+    wait = SLOW_PREVOTE_WAIT if peer is not None and boottime() - (peer.heard or 0) < SUSPECT else PREVOTE_WAIT
     try:
-        doc = await instance.peers.post(member.instance, "/v1/prevote", {"epoch": epoch}, timeout=PREVOTE_WAIT)
+        doc = await instance.peers.post(member.instance, "/v1/prevote", {"epoch": epoch}, timeout=wait)
     except (Unavailable, Refused):
         return None
     return parse_ballot(doc, member)

@@ -13,6 +13,7 @@ from dataclasses import replace
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.instance import Instance
+from matriarch.agent.kube import SLOW_RESPONSE
 from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.guard import guard_of
@@ -123,8 +124,9 @@ async def keep_renewing(instance: Instance) -> None:
         no_voters = lease.mode == "quorum" and answering == 0
         wal = instance.postgres.status.position if instance.postgres.status is not None else None
         voter_wal = instance.primary.standby_wal.items()
+        wait = SLOW_RESPONSE if lease.mode in ("async", "follow") else 1.0  # a late renewal still counts in these modes
         try:
-            await instance.leases.renew(no_voters=no_voters, wal=wal, voter_wal=voter_wal, wait=1.0)
+            await instance.leases.renew(no_voters=no_voters, wal=wal, voter_wal=voter_wal, wait=wait)
             await instance.sync_heartbeat()
         except LeaseChanged as e:
             log.info("did not renew the Lease: %s", e)

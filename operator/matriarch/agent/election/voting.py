@@ -38,7 +38,9 @@ async def prevote(instance: Instance, epoch: int) -> dict[str, Any]:
         "evidence": voter.liveness.evidence(voter.lease),
         "sign_age": _last_heard_age(voter.liveness),
     }
-    status = await instance.poll_postgres(timeout=0.3) if instance.server_role == "standby" else None
+    status = (
+        await instance.poll_postgres(timeout=2.0 if answer.yes else 0.3) if instance.server_role == "standby" else None
+    )
     if status is not None:
         response |= {
             "timeline": status.position.timeline,
@@ -71,7 +73,7 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         if not answer.yes:
             raise Refused(answer.why, reason="NotNow" if answer.wait is not None else "No")
         if to_another and epoch > instance.election.promised:
-            instance.election.candidate_grace_until = boottime() + CANDIDATE_GRACE
+            instance.election.candidate_grace_until = boottime() + CANDIDATE_GRACE + instance.api_latency.allowance
         await persist_promise(instance, epoch)
         liveness = (
             instance.leader_liveness()
@@ -98,17 +100,17 @@ async def persist_promise(instance: Instance, epoch: int) -> None:
     """
     if epoch > instance.election.promised:
         try:
-            async with asyncio.timeout(2.0):
+            async with asyncio.timeout(3.5):
                 await asyncio.to_thread(instance.files.write_promise, epoch)
         except TimeoutError:
-            raise Unavailable("could not write the promise to the volume within 2 s") from None
+            raise Unavailable("could not write the promise to the volume within 3.5 s") from None
         except OSError as e:
             raise MatriarchError(f"could not write the promise to the volume: {e}") from e
         instance.election.promised = epoch
         log_transition(instance, "promise")
     sequence = await instance.sync_heartbeat()
-    if not await instance.heartbeat.in_force(sequence, 0.5):
-        raise Unavailable("the heartbeat process did not apply the promise within 0.5 s")
+    if not await instance.heartbeat.in_force(sequence, 2.0):
+        raise Unavailable("the heartbeat process did not apply the promise within 2 s")
 
 
 def _last_heard_age(liveness: LeaderLiveness) -> int:

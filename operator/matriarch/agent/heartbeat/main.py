@@ -166,6 +166,8 @@ class Heartbeat:
             if known is None:
                 continue
             packet, key = known
+            if now >= self._detector.due():
+                self._step(now)  # an answer without the overdue heartbeat would look as if the primary had stepped down
             silent = self._is_silent(packet.sender, now)
             answers = self._detector.receive(packet, str(address[0]), key, now)
             if silent and packet.sender == self._presence.instance:

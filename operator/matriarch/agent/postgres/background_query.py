@@ -1,9 +1,8 @@
-"""Run one statement in its own session without waiting for the result, which the caller polls later.
+"""Repeat one statement in its own session without waiting for the results, which the caller polls later.
 
-A query that runs twice a second should not wake the agent four times per run. The startup message, the query and the
-Terminate message are therefore sent at once. The server processes them in order and disconnects, and the kernel buffers
-the response. This works only over the Unix socket, where peer authentication needs no exchange with the client
-(`postgres/config/hba.py`). See "Message Formats" in the PostgreSQL manual for the wire format.
+A query that runs twice a second should not wake the agent for each response, so the kernel buffers it. The startup
+message and the first query are sent at once. This works only over the Unix socket, where peer authentication needs no
+exchange with the client (`postgres/config/hba.py`). See "Message Formats" in the PostgreSQL manual for the wire format.
 """
 
 from __future__ import annotations
@@ -38,7 +37,9 @@ class BackgroundQuery:
 
     def __init__(self, path: Path, parameters: Mapping[str, str], statement: str) -> None:
         startup = struct.pack("!i", _PROTOCOL) + b"".join(f"{k}\0{v}\0".encode() for k, v in parameters.items()) + b"\0"
+        self._query = b"Q" + _sized(statement.encode() + b"\0")
         self._response = bytearray()
+        self.pid: int | None = None  # the backend, once the login has succeeded
         self.out_of_ids = False  # set if the server responds but cannot write, for lack of transaction IDs
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -46,13 +47,13 @@ class BackgroundQuery:
             self._socket.connect(str(path))
             # The server may already have sent an error and disconnected.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                self._socket.sendall(_sized(startup) + b"Q" + _sized(statement.encode() + b"\0") + _GOODBYE)
+                self._socket.sendall(_sized(startup) + self._query)
         except OSError:
             self._socket.close()
             raise
 
     def outcome(self) -> bool | None:
-        """Return whether the statement succeeded, or None if there is no result yet.
+        """Return whether the statement succeeded, or None if there is no result yet. A result is returned once.
 
         For a commit, success means that it is on disk. A server that is out of connections, processes or transaction
         IDs is still responsive, so those errors count as success.
@@ -68,7 +69,11 @@ class BackgroundQuery:
         if _NO_FORK.match(self._response):
             return True
         for kind, content in _messages(bytes(self._response)):
+            del self._response[: 5 + len(content)]
+            if kind == b"K":
+                self.pid = int.from_bytes(content[:4], "big")
             if kind == b"C":
+                self.out_of_ids = False
                 return True
             if kind == b"E":
                 error_fields = content.split(b"\0")
@@ -76,8 +81,15 @@ class BackgroundQuery:
                 return not _ANSWERS.isdisjoint(error_fields)
         return False if closed else None
 
+    def repeat(self) -> None:
+        """Run the statement again. If the session has ended, the next outcome is a failure."""
+        with contextlib.suppress(OSError):
+            self._socket.sendall(self._query)
+
     def close(self) -> None:
         """Close the socket, whether or not the statement has finished."""
+        with contextlib.suppress(OSError):
+            self._socket.sendall(_GOODBYE)
         self._socket.close()
 
 

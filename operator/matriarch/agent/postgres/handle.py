@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-DISK = 5.0  # Timeout in seconds for small file operations. A slower disk is a reason to fail over.
+DISK = 5.0  # Timeout in seconds for small file operations.
 
 
 class ServerHandle:

@@ -1,17 +1,16 @@
 """The agent's SQL sessions, which connect as the superuser over the Unix socket and never wait for voters.
 
-One persistent session serves the short queries of each poll. Anything that may block gets its own session. A session
-that times out is discarded, because it may still be running its statement.
+One persistent session serves the short queries of each poll. Anything that may block gets its own session.
 """
 
 from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import asyncpg
 
@@ -39,6 +38,7 @@ _SETTINGS = {
     "event_triggers": "off",  # a login trigger that fails or blocks would look like a hung server
     "client_min_messages": "warning",
     # Keep password verifiers and frequent health checks out of the log and the statistics.
+    "log_disconnections": "off",
     "log_statement": "none",
     "log_min_duration_statement": "-1",
     "pg_stat_statements.track": "none",
@@ -51,6 +51,11 @@ That session runs the same few queries several times a second, and planning woul
 Caching is safe because they read only system views, whose columns do not change.
 """
 
+_HUNG_AFTER = 10.0
+"""Seconds after which the persistent session is discarded, if its login or query has not finished."""
+
+T = TypeVar("T")
+
 _ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
@@ -62,13 +67,14 @@ class Sessions:
         self._socket_dir = socket_dir
         self._persistent: asyncpg.Connection[asyncpg.Record] | None = None
         self._lock = asyncio.Lock()
+        self._running: asyncio.Task[Any] | None = None  # the persistent session's latest login or query
 
     async def open(self, *, database: str = "postgres", **settings: str) -> asyncpg.Connection[asyncpg.Record]:
         """Open a new session. The caller must apply a timeout, translate errors and close it."""
         return await self._connect(database, settings, prepared=0)
 
     def start_query(self, statement: str) -> BackgroundQuery:
-        """Start one statement in a single-use session. Raise OSError if the server is not listening."""
+        """Start one statement in its own session. Raise OSError if the server is not listening."""
         parameters = {"user": "postgres", "database": "postgres", **_SETTINGS}
         return BackgroundQuery(self._socket, parameters, statement)
 
@@ -123,23 +129,31 @@ class Sessions:
     async def fetch(self, what: str, query: str, *args: Any, timeout: float) -> list[asyncpg.Record]:
         """Run a query in the persistent session, opening it if needed.
 
-        Any failure closes the session and raises Unavailable.
+        Any failure raises Unavailable. A login or query that outlasts `timeout` continues, and the next call waits for
+        it. On a busy server, starting over would add load and never succeed.
         """
+        limit = max(timeout, _HUNG_AFTER)
         try:
             async with asyncio.timeout(timeout), self._lock:
+                if self._running is not None and not self._running.done():
+                    await asyncio.wait([self._running])
                 connection = self._persistent
                 if connection is None or connection.is_closed():
-                    connection = self._persistent = await self._connect("postgres", {}, prepared=_PREPARED)
-                try:
-                    return await connection.fetch(query, *args)
-                except BaseException:
-                    # close() does not take the lock, so `_persistent` may no longer be this connection.
-                    connection.terminate()
-                    if self._persistent is connection:
-                        self._persistent = None
-                    raise
+                    connection = await self._shielded(self._reconnect(limit))
+                return await self._shielded(_fetch(connection, query, args, limit))
         except _ERRORS as error:
             raise _unavailable(what, error, timeout) from error
+
+    async def _shielded(self, work: Coroutine[Any, Any, T]) -> T:
+        self._running = task = asyncio.create_task(work)
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())  # the caller may have timed out
+        await asyncio.wait([task])
+        return task.result()
+
+    async def _reconnect(self, timeout: float) -> asyncpg.Connection[asyncpg.Record]:
+        async with asyncio.timeout(timeout):
+            self._persistent = await self._connect("postgres", {}, prepared=_PREPARED)
+        return self._persistent
 
     async def fetchrow(self, what: str, query: str, *args: Any, timeout: float) -> asyncpg.Record:
         """Run a query that returns exactly one row, and return that row."""
@@ -153,6 +167,17 @@ class Sessions:
                     await kept.close()
             if not kept.is_closed():
                 kept.terminate()
+
+
+async def _fetch(
+    connection: asyncpg.Connection[asyncpg.Record], query: str, args: tuple[Any, ...], timeout: float
+) -> list[asyncpg.Record]:
+    try:
+        async with asyncio.timeout(timeout):
+            return await connection.fetch(query, *args)
+    except BaseException:
+        connection.terminate()
+        raise
 
 
 def _unavailable(what: str, error: BaseException, timeout: float) -> Unavailable:

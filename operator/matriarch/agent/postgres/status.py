@@ -95,6 +95,7 @@ class StatusQueries:
         self._handle = handle
         self._following = following
         self._static: tuple[processes.Process | None, asyncpg.Record] | None = None
+        self.last_senders: list[WalSender] = []  # the latest result of `replication`
 
     async def status(self, *, timeout: float = 1.0) -> ServerStatus | None:
         """Return the server's status, or None if it is not running or does not respond in time."""
@@ -111,7 +112,7 @@ class StatusQueries:
     async def replication(self, *, timeout: float = 1.0) -> list[WalSender]:
         """Return all WAL senders, including those of base backups."""
         rows = await self._handle.sessions.fetch("replication", _SENDERS, timeout=timeout)
-        return [
+        self.last_senders = [
             WalSender(
                 pid=row["pid"],
                 role=row["role"] or "",
@@ -126,6 +127,7 @@ class StatusQueries:
             )
             for row in rows
         ]
+        return self.last_senders
 
     async def sync_commit_overrides(self, *, timeout: float = 1.0) -> list[SyncCommitOverride]:
         """Return the roles, databases and subscriptions whose `synchronous_commit` does not wait for replicas."""

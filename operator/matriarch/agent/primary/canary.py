@@ -1,29 +1,37 @@
-"""Check that the primary still works by committing on a new connection twice a second.
+"""Report a slow primary, and fence a stalled one. The rules are in `decide/ha/canary.py`.
 
 On a standby, the same task opens an empty connection every five seconds (`agent/standby/connection_probe.py`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import logging
+import time
+from collections import deque
+from dataclasses import replace
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.postgres.background_query import BackgroundQuery
 from matriarch.agent.primary import demotion
+from matriarch.agent.primary.canary_probe import CanaryProbe
+from matriarch.agent.primary.successors import successor_exists
 from matriarch.agent.standby.connection_probe import ConnectionProbe
-from matriarch.agent.ticks import TICK_INTERVAL, next_tick
+from matriarch.agent.ticks import next_tick
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha import canary
-from matriarch.decide.ha.canary import DEADLINE, EVERY, MOST_WAITING, STARVED, CanaryFacts
+from matriarch.decide.ha.canary import CanaryPoll, StallTimers, Wait
+from matriarch.decide.ha.failover_cause import describe_cause
+from matriarch.decide.ha.lease import Stall
 
-log = logging.getLogger(__name__)
+SUCCESSOR_HEALTHY_FOR = 2 * SECOND
+"""When a stall of shared storage ends, the replicas may recover a little earlier than the primary."""
 
-ON_TIME = int(TICK_INTERVAL * SECOND) // 2
-"""Half a tick of tolerance, because a tick can fire slightly early or late."""
-REPEAT_HANG_WINDOW = 60 * SECOND
-"""In mode `async`, a second hang within this time shows that a restart did not help, so the primary fences itself."""
+_SYMPTOMS = {
+    "disk": "its volume has stalled",
+    "commits": "PostgreSQL does not complete commits",
+    "connections": "PostgreSQL does not accept connections",
+}
 
 
 class Canary:
@@ -31,41 +39,32 @@ class Canary:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._attempts: dict[BackgroundQuery, int] = {}
-        self._succeeded = self._begun = boottime()
-        self._failed = self._starved = 0
-        self._out_of_ids = False
-        self._primary_since = self._begun
-        self._restarted = self._begun - REPEAT_HANG_WINDOW - 1
+        self._probe: CanaryProbe | None = None
+        self._timers = StallTimers()
+        self._recent: deque[Wait | None] = deque(maxlen=canary.RECENT_POLLS)
+        self._successor_since: int | None = None  # the length of the stall when a successor was found
+        self._primary_since = boottime()
         self._connection_probe = ConnectionProbe(instance)
 
     async def watch(self) -> None:
+        instance = self._instance
+        device = (await asyncio.to_thread(instance.server.paths.volume.stat)).st_dev
         try:
             while True:
-                # A result is normally read when the next attempt starts. If it is late or has failed, poll on every
-                # tick.
-                before, ticks = boottime(), 1 if len(self._attempts) > 1 or self._failed else 5
-                await next_tick(ticks)
+                await next_tick(5)
                 now = boottime()
-                if now - before - int(ticks * TICK_INTERVAL * SECOND) > STARVED:
-                    self._starved = now
-                self._instance.standby.frozen_since = self._connection_probe.poll(now)
+                instance.standby.frozen_since = self._connection_probe.poll(now)
                 if not self._is_watched(now):
-                    self._reset(now)
-                    continue
-                self._collect(now)
-                if now - self._begun >= EVERY - ON_TIME and len(self._attempts) < MOST_WAITING:
-                    self._begin(now)
-                await self._act(now)
+                    self._reset()
+                elif self._probe is None:
+                    self._probe = CanaryProbe(instance.server, device, now)
+                else:
+                    status = instance.postgres.status
+                    poll = self._probe.poll(now, status.flushed_lsn if status is not None else 0)
+                    if not instance.fencing.enforced or now <= (instance.view.deadline or now):  # not suspended
+                        await self.react(poll, out_of_ids=self._probe.out_of_ids)
         finally:
-            self._reset(boottime())
-
-    def _begin(self, now: int) -> None:
-        self._begun = now
-        try:
-            self._attempts[self._instance.server.queries.canary()] = now
-        except OSError:
-            self._failed += 1
+            self._reset()
 
     def _is_watched(self, now: int) -> bool:
         instance = self._instance
@@ -75,49 +74,50 @@ class Canary:
         clients, stopping = instance.gate.state == "open", instance.postgres.stopping > 0
         return canary.is_watched(clients=clients, stopping=stopping, primary_for=now - self._primary_since)
 
-    def _collect(self, now: int) -> None:
-        for attempt, begun in list(self._attempts.items()):
-            good = attempt.outcome()
-            if good is None and now - begun < DEADLINE:
-                continue
-            attempt.close()
-            del self._attempts[attempt]
-            if good:
-                self._succeeded, self._failed, self._out_of_ids = now, 0, attempt.out_of_ids
-            else:
-                self._failed += 1
+    async def react(self, poll: CanaryPoll, *, out_of_ids: bool = False) -> None:
+        """Update the status after a poll, and stop a primary that has stalled for too long."""
+        instance, lease = self._instance, self._instance.lease
+        assert lease is not None
+        self._timers = canary.advance(self._timers, poll)
+        self._recent.append(poll.commit or poll.login)
+        stalled, cause = self._timers.longest, canary.stall_cause(poll)
+        stalls = canary.recent_stalls(lease.stall, time.time() - stalled / SECOND)
+        limit = canary.stall_limit(instance.timeouts.stall, stalls)
 
-    async def _act(self, now: int) -> None:
+        instance.primary.slow_cause = canary.slow_cause(self._recent)
+        instance.primary.stuck_reason = "PostgreSQL is out of transaction IDs" if out_of_ids else ""
+        if stalled >= instance.timeouts.stall:
+            instance.primary.stuck_reason = f"{_SYMPTOMS[cause]}, and " + (
+                f"a failover waits {limit // SECOND} s because of earlier stalls"
+                if stalled < limit
+                else "no healthy replica can be elected now"
+            )
+
+        if stalled <= max(0, limit - SUCCESSOR_HEALTHY_FOR - SECOND):
+            self._successor_since = None
+        elif self._successor_since and stalled >= max(limit, self._successor_since + SUCCESSOR_HEALTHY_FOR):
+            self._successor_since = None
+            with contextlib.suppress(MatriarchError):
+                await self._stop(Stall(lease.epoch, int(time.time()), stalls + 1, cause))
+        else:
+            asked = boottime()
+            found = await successor_exists(instance)
+            self._successor_since = (self._successor_since or stalled + boottime() - asked) if found else None
+
+    async def _stop(self, stall: Stall) -> None:
+        """Record the stall, which also proves that a successor could write the Lease, and stop PostgreSQL."""
         instance = self._instance
-        seen = CanaryFacts(now, self._succeeded, tuple(self._attempts.values()), self._failed, self._starved)
-        match canary.verdict(seen):
-            case "good":
-                instance.report.warnings.pop("canary", None)
-                instance.primary.stuck_reason = "PostgreSQL is out of transaction IDs" if self._out_of_ids else ""
-            case "late":
-                instance.report.warnings["canary"] = (
-                    f"no canary commit has completed for {(now - self._succeeded) / SECOND:.1f} s"
-                )
-            case "hung" if demotion.enough_voters(instance):
-                self._reset(now)
-                if (
-                    instance.lease is not None
-                    and instance.lease.mode == "async"
-                    and now - self._restarted > REPEAT_HANG_WINDOW
-                ):
-                    self._restarted = now
-                    await self._restart()
-                    return
-                with contextlib.suppress(MatriarchError):
-                    await demotion.fence(instance, "PostgreSQL no longer completes commits")
-            case "hung":
-                instance.primary.stuck_reason = (
-                    "PostgreSQL does not complete commits, and no replica can be elected now"
-                )
-                instance.report.warnings["canary"] = instance.primary.stuck_reason
+        lease = await instance.leases.change(lambda s: replace(s, stall=stall) if s.epoch == stall.epoch else s)
+        if lease.epoch != stall.epoch:
+            return
+        self._reset()
+        if lease.mode == "async" and stall.count == 1:
+            await self._restart()
+        else:
+            await demotion.fence(instance, describe_cause(stall.cause, instance.env.instance))
 
     async def _restart(self) -> None:
-        """Restart PostgreSQL in place, in mode `async`.
+        """Restart PostgreSQL in place, after a first stall in mode `async`.
 
         Reporting "fenced" would immediately elect a replica that may lack commits, while a local restart keeps them
         all.
@@ -128,10 +128,10 @@ class Canary:
         except MatriarchError:
             await demotion.stop_heartbeats(self._instance)
 
-    def _reset(self, now: int) -> None:
-        """Discard the pending attempts and reset the counters, which no longer apply to the current server state."""
-        for attempt in self._attempts:
-            attempt.close()
-        self._attempts.clear()
-        self._succeeded = self._begun = now
-        self._failed = 0
+    def _reset(self) -> None:
+        """Discard the attempts and observations, which no longer apply to the current server."""
+        if self._probe is not None:
+            self._probe.close()
+        self._probe, self._timers, self._successor_since = None, StallTimers(), None
+        self._recent.clear()
+        self._instance.primary.slow_cause, self._instance.primary.stuck_reason = None, ""

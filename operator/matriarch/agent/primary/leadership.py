@@ -39,6 +39,8 @@ TICK, CALM = 0.2, 1.0
 
 An update from the API server or a voter's missed heartbeat starts a round immediately.
 """
+QUERY_TIMEOUT = 5.0
+"""Seconds. A busy server needs several to schedule the agent's session."""
 CLIENTS_FIRST = SECOND * 2 // 5
 """Nanoseconds for which the other duties (read Services, labels, voters) wait after the gate opens.
 
@@ -134,7 +136,7 @@ class Leadership:
         if (left := self._opened + CLIENTS_FIRST - boottime()) > 0:
             return left / SECOND
         if self._due("look", 1.0):
-            await instance.poll_postgres()
+            await instance.poll_postgres(timeout=QUERY_TIMEOUT)
         await self._attempt("history", self._record_history())
         if instance.gate.state == "open":
             await self._attempt(
@@ -189,7 +191,7 @@ class Leadership:
 
     async def _senders(self) -> list[WalSender] | None:
         try:
-            senders = await self.instance.server.queries.replication()
+            senders = await self.instance.server.queries.replication(timeout=QUERY_TIMEOUT)
         except Unavailable as e:
             self.instance.report.warnings["replication"] = str(e)
             return None

@@ -51,6 +51,7 @@ async def report_upstream(
             instance.volume.space.total_bytes - instance.volume.space.free_bytes - instance.volume.space.ballast_bytes,
         ),
         "tablespaces": await instance.server.datadir.has_tablespaces(),
+        "slow": instance.primary.slow_cause is not None,
     }
 
 
@@ -68,6 +69,7 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
             int(response["others"]),
             int(response["used_bytes"]),
             bool(response.get("tablespaces")),  # older agents do not report this
+            bool(response.get("slow")),
         )
     except (Unavailable, Refused, KeyError, ValueError):
         return None

@@ -427,7 +427,8 @@ async def keep_designated(instance: Instance) -> None:
 
 def _renewal_age(instance: Instance) -> int:
     """Return for how long (ns) the designated primary has not renewed the Lease, not counting an API server outage."""
-    return boottime() - max(instance.leases.renewal_seen, instance.leases.watched_since)
+    tolerated = instance.timeouts.extra_silence + instance.api_latency.allowance
+    return boottime() - max(instance.leases.renewal_seen, instance.leases.watched_since) - tolerated
 
 
 async def _claim_designation(instance: Instance) -> None:

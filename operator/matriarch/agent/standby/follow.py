@@ -80,7 +80,7 @@ class Follower:
         assert lease is not None
         assert me is not None
         assert lease.holder is not None
-        status = await instance.poll_postgres()
+        status = await instance.poll_postgres(timeout=3.0)  # readers may be using all of its CPU
         if (pause := await self.repair.examine(status)) is not None:
             return pause
         self._receives_wal = should_receive_wal(self._receives_wal, instance.volume.space)

@@ -273,7 +273,8 @@ class ReplicaRepair:
     async def _repair(self, found: Diagnosis, history: RepairHistory, now: int) -> float | None:
         """Choose and carry out the repair for a diagnosis. The result is as for `examine`."""
         instance = self._instance
-        action = rules.choose_repair(found, history, self._observation, time.time())
+        observation = replace(self._observation, busy=instance.server.repair.is_busy())
+        action = rules.choose_repair(found, history, observation, time.time())
         self._report_diagnosis(found, action.repair, action.why)
         if action.repair == "wait":
             # A stopped server stays down only while a full volume or a crash loop makes a start pointless.

@@ -78,7 +78,7 @@ class SupervisorClient:
         return client
 
     async def start_postgres(self, argv: Sequence[str], env: Mapping[str, str], *, timeout: float = 5.0) -> int:
-        """Start the postmaster in its own session at nice 5, and return its PID.
+        """Start the postmaster in its own session at the lowest priority, and return its PID.
 
         Raises Refused if one is already running. A program that cannot be executed produces a ProcessExit with status
         127. `env` is the child's complete environment.
@@ -122,6 +122,10 @@ class SupervisorClient:
     async def disarm(self, *, timeout: float = 5.0) -> None:
         """Stop enforcing the deadline and forget it, once no server that needs it can acknowledge or serve reads."""
         await self._call({"op": "disarm"}, timeout)
+
+    async def extend_suspension(self, by: int) -> None:
+        """Let PostgreSQL stay suspended for `by` ns more than the default before it is killed."""
+        await self._connection.send(json.dumps({"op": "extend-suspension", "by": by}).encode())
 
     async def close(self) -> None:
         self._alive.cancel()

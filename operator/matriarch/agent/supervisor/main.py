@@ -1,11 +1,14 @@
-"""PID 1 of a database Pod. It starts and reaps the other processes, and kills them at the fencing deadline.
+"""PID 1 of a database Pod. It starts and reaps the other processes, and enforces the fencing deadline.
 
 It guarantees that an isolated primary stops in time, even if both the agent and PostgreSQL hang. It therefore
-does very little: after start-up it never waits for a disk or a DNS lookup, and it does not depend on the agent. When a
-deadline passes it kills all children and starts them again in place. It does not exit, because the kubelet would apply
-a restart back-off.
+does very little: after start-up it never waits for a disk or a DNS lookup, and it does not depend on the agent.
 
-    locking ──taken──▶ running ──deadline──▶ ending ──none left──▶ locking …
+When the deadline passes it suspends PostgreSQL with SIGSTOP, which fences it and frees the container's CPU for the
+heartbeat. A new deadline proves that no other primary serves, and PostgreSQL resumes with its sessions. If none
+arrives, it kills all children and starts them again in place. It does not exit, because the kubelet would apply a
+restart back-off.
+
+    locking ──taken──▶ running ──suspended for too long──▶ ending ──none left──▶ locking …
                           └──SIGTERM: the agent finishes or times out──▶ ending ──none left──▶ exit 0
 
 The messages are described in `docs/internals/architecture.md`, and the protocol in `docs/internals/protocol.md`.
@@ -40,7 +43,8 @@ _SWEEP = 10 * MILLISECOND
 _CONFIRMING_SWEEP = MILLISECOND  # a failover waits for the second empty listing
 _DECIDES = 10 * SECOND  # time for the agent to show life after PostgreSQL exits; it sends a keep-alive every 5 s
 _STAY_LIMIT = 10 * SECOND  # killed processes that remain for this long are blocked on a disk
-_POSTGRES_NICE = 5
+_SUSPENSION_LIMIT = 5 * SECOND  # a raised `failover.silenceTimeout` adds to this
+_POSTGRES_NICE = 19  # relative to the container's other processes only
 
 _NAME = "matriarch.supervisor"
 
@@ -99,6 +103,8 @@ class Supervisor:
         self._armed = False
         self._deadline: int | None = None
         self._deadline_epoch = 0
+        self._suspended_at: int | None = None
+        self._suspension_limit = _SUSPENSION_LIMIT
         self._fences = 0
         self._terminate_at: int | None = None
         self._sweeps: list[Sweep] = []
@@ -126,7 +132,8 @@ class Supervisor:
         if self._phase != "running":
             return boottime() + (_SWEEP if self._phase == "ending" else 10 * _SWEEP)
         instants = [h.start_at if h.pid is None else h.kill_at for h in (self._heartbeat, self._agent)]
-        optional = (self._sweep_at, self._terminate_at, self._deadline if self._armed else None)
+        deadline = self._deadline if self._suspended_at is None else self._suspended_at + self._suspension_limit
+        optional = (self._sweep_at, self._terminate_at, deadline if self._armed else None)
         return min(*instants, *(i for i in optional if i is not None))
 
     def _step(self, now: int) -> None:
@@ -143,11 +150,18 @@ class Supervisor:
                 for helper, start in ((self._heartbeat, self._start_heartbeat), (self._agent, self._start_agent)):
                     if helper.pid is None and now >= helper.start_at:
                         start(now)
-                    elif helper.hangs(now):
+                    elif self._is_hung(helper, now):
                         self._console.log(f"the {helper.name} is not responding: killing it")
                         processes.kill([helper.pid] if helper.pid is not None else [])
             case "ending":
                 self._finish_ending(now)
+
+    def _is_hung(self, helper: ManagedProcess, now: int) -> bool:
+        if helper.pid is None or now < helper.kill_at:
+            return False
+        busy = processes.is_busy(helper.pid)
+        self._read_deadlines()  # after the state, or a keep-alive sent in between would be missed
+        return helper.hangs(now, busy=busy)
 
     # The volume lock
 
@@ -170,15 +184,26 @@ class Supervisor:
 
     # The fencing deadline
 
+    def _is_overdue(self) -> bool:
+        return self._armed and self._deadline is not None and boottime() >= self._deadline
+
     def _check_deadline(self, now: int) -> None:
-        if not self._armed or self._deadline is None or now < self._deadline:
-            return
-        self._read_deadlines()  # a newer deadline may be queued if this process was stalled
-        if self._deadline > now:
-            return
-        late = (now - self._deadline) / MILLISECOND
-        self._fences += 1
-        self._kill_all(f"the fencing deadline passed {late:.1f} ms ago: no voter responds and the Lease is not renewed")
+        if self._is_overdue():
+            self._read_deadlines()  # a newer deadline may be queued if this process was stalled
+        if not self._is_overdue():
+            if self._suspended_at is not None:
+                processes.kill([-1], signal.SIGCONT)
+                self._console.log(f"the suspension ended after {(now - self._suspended_at) // MILLISECOND} ms")
+                self._suspended_at = None
+        elif self._suspended_at is None:
+            processes.kill([-1], signal.SIGSTOP)  # no fork can escape a signal to all processes
+            processes.kill([pid for pid in (self._heartbeat.pid, self._agent.pid) if pid], signal.SIGCONT)
+            self._suspended_at = boottime()
+            late = (self._suspended_at - (self._deadline or 0)) / MILLISECOND
+            self._console.log(f"suspending PostgreSQL: the fencing deadline passed {late:.1f} ms ago")
+        elif now >= self._suspended_at + self._suspension_limit:
+            self._fences += 1
+            self._kill_all("no voter responds and the Lease is not renewed")
 
     def _read_deadlines(self) -> None:
         for _ in range(64):
@@ -204,7 +229,7 @@ class Supervisor:
     def _kill_all(self, why: str) -> None:
         os.kill(-1, signal.SIGKILL)  # before anything else; -1 excludes PID 1 itself
         self._phase, self._ending_since, self._stuck_warnings = "ending", boottime(), 0
-        self._armed, self._deadline = False, None
+        self._armed, self._deadline, self._suspended_at = False, None, None
         for sweep in self._sweeps:
             sweep.answer(False)  # noqa: FBT003 - the argument is the result
         self._sweeps, self._sweep_at = [], None
@@ -333,6 +358,8 @@ class Supervisor:
         match message:
             case {"op": "alive"}:
                 pass
+            case {"op": "extend-suspension", "by": int(extra)} if extra >= 0:
+                self._suspension_limit = _SUSPENSION_LIMIT + extra
             case _ if self._phase != "running":
                 answer("all processes are being killed: retry after the restart")
             case {"op": "start", "name": "postgres", "argv": [str(), *_] as argv, "env": dict(env)}:

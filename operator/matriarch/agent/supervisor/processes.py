@@ -18,6 +18,7 @@ CANNOT_EXECUTE = 127
 """Exit status of a child whose program could not be executed, as in a shell."""
 
 _START_LIMIT = 30 * SECOND  # time allowed for the first keep-alive, as Python may load from a slow disk
+_BUSY_LIMIT = 120 * SECOND  # a busy process that is silent for this long is in an endless loop
 
 
 def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit: Sequence[int] = ()) -> int:
@@ -49,32 +50,37 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit
 
 def living(*, session: int | None = None) -> list[int]:
     """Return the PIDs of all running processes in this PID namespace, or only in `session`. Zombies are excluded."""
-    pids = []
-    for name in os.listdir("/proc"):  # noqa: PTH208 - plain names, many times a second
-        if not name.isdigit():
-            continue
-        try:
-            descriptor = os.open(f"/proc/{name}/stat", os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            continue
+    found = ((int(name), _stat(int(name))) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208 - hot path
+    return [
+        pid
+        for pid, fields in found
+        if len(fields) > 3 and fields[0] not in {b"Z", b"X"} and (session is None or int(fields[3]) == session)
+    ]
+
+
+def is_busy(pid: int) -> bool:
+    """Return whether the process is running, or is waiting for a CPU or a disk."""
+    return _stat(pid)[:1] in ([b"R"], [b"D"])
+
+
+def _stat(pid: int) -> list[bytes]:
+    """Return the fields "state ppid pgrp session …" of a process, or none if it has exited."""
+    try:
+        descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
         try:
             raw = os.read(descriptor, 1024)
-        except OSError:
-            continue
         finally:
             os.close(descriptor)
-        # The format is "pid (name) state ppid pgrp session …". The name may contain spaces and parentheses.
-        fields = raw[raw.rfind(b")") + 2 :].split()
-        if len(fields) > 3 and fields[0] not in {b"Z", b"X"} and (session is None or int(fields[3]) == session):
-            pids.append(int(name))
-    return pids
+    except OSError:
+        return []
+    return raw[raw.rfind(b")") + 2 :].split()  # the preceding name may contain spaces and parentheses
 
 
-def kill(pids: Collection[int]) -> None:
-    """Send SIGKILL to each process, ignoring those that have already exited."""
+def kill(pids: Collection[int], number: signal.Signals = signal.SIGKILL) -> None:
+    """Send a signal to each process, ignoring those that have already exited."""
     for pid in pids:
         with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, signal.SIGKILL)
+            os.kill(pid, number)
 
 
 def reap() -> tuple[list[tuple[int, int]], bool]:
@@ -100,23 +106,29 @@ class ManagedProcess:
         self.kill_at = 0
         self._pause, self._longest = 0, longest_pause
         self._silence = silence
-        self._started = 0
+        self._started = self._heard = 0
 
     def started(self, pid: int, now: int) -> None:
-        self.pid, self._started = pid, now
+        self.pid, self._started, self._heard = pid, now, now
         self.kill_at = now + max(self._silence, _START_LIMIT)
 
     def sign_of_life(self, now: int) -> None:
-        self.kill_at = now + self._silence
+        self._heard, self.kill_at = now, now + self._silence
 
     def expected(self, by: int) -> None:
         """Require a keep-alive by the time `by`, unless the process has only just started."""
         if by - self._started > _START_LIMIT:
             self.kill_at = min(self.kill_at, by)
 
-    def hangs(self, now: int) -> bool:
-        """Return whether the process has missed its keep-alive. The result is True once per period of silence."""
+    def hangs(self, now: int, *, busy: bool = False) -> bool:
+        """Return whether the process has missed its keep-alive. The result is True once per period of silence.
+
+        A `busy` process gets more time, because its replacement would wait for the same CPU or disk.
+        """
         if self.pid is None or now < self.kill_at:
+            return False
+        if busy and now < self._heard + _BUSY_LIMIT:
+            self.kill_at = now + self._silence
             return False
         self.kill_at = now + max(self._silence, _START_LIMIT)
         return True

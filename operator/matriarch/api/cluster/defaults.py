@@ -120,6 +120,8 @@ class ClusterDefaults:
     cascading: dict[str, str]
     """Upstream replica, by instance. An empty string means any voter."""
     reads: Literal["strict", "bounded"]
+    failover: dict[str, str]
+    """The fields of `spec.failover`."""
     health_interval_milliseconds: int
     health_timeout_milliseconds: int
     sync_interval_milliseconds: int
@@ -251,6 +253,8 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
         delays={d.instance: d.delay_seconds for d in (replication.delayed if replication else None) or []},
         cascading={c.instance: c.upstream or "" for c in (replication.cascading if replication else None) or []},
         reads=(replication.reads if replication else None) or "strict",
+        failover={"stallTimeout": "15s", "silenceTimeout": "2s"}
+        | (spec.failover.model_dump(by_alias=True, exclude_none=True) if spec.failover else {}),
         health_interval_milliseconds=(health.interval_milliseconds if health else None) or 10_000,
         health_timeout_milliseconds=min((health.timeout_milliseconds if health else None) or 5_000, LONGEST_LOOK),
         sync_interval_milliseconds=(replication.sync_interval_milliseconds if replication else None) or 30_000,

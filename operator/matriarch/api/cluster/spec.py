@@ -15,6 +15,7 @@ from matriarch.api.cluster.autoscaling import AUTOSCALING_SPEC, Autoscaling
 from matriarch.api.cluster.bootstrap import FROM_STORE_NEEDS_STORE, ClusterBootstrap
 from matriarch.api.cluster.cache import Cache
 from matriarch.api.cluster.containers import CONTAINER_RULES, ContainerResources, Sidecars, Variables, Volumes
+from matriarch.api.cluster.failover import Failover
 from matriarch.api.cluster.major_upgrade import VERSION_IS_NOT_LOWERED, UpgradeRehearsal
 from matriarch.api.cluster.metadata import MetadataEntry
 from matriarch.api.cluster.monitoring import Monitoring
@@ -64,7 +65,7 @@ class Resources(Model):
     requests: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
     """Resource requests, such as `cpu: 2` and `memory: 4Gi`."""
     limits: Annotated[dict[str, Amount], Field(max_length=16)] | None = None
-    """Resource limits. A CPU limit causes a warning: throttling delays heartbeats."""
+    """Resource limits, such as `cpu: 2` and `memory: 4Gi`."""
 
     rules: ClassVar[tuple[Rule, ...]] = MEMBER_RESOURCES
 
@@ -127,6 +128,7 @@ class DatabaseClusterSpec(Model):
     again.
     """
     replication: Replication | None = None
+    failover: Failover | None = None
     replica: Replica | None = None
     """Replica cluster settings, for following another site."""
     storage: Storage

@@ -18,6 +18,7 @@ _POSTGRESQL_ONLY = {
     "upgradeRehearsal": "the operator's image sets the SQLite version",
     "instances": _ONE_FILE,
     "primary": _ONE_FILE,
+    "failover": _ONE_FILE,
     "replica": _ONE_FILE,
     "replication.mode": _ONE_FILE,
     "replication.sync": _ONE_FILE,

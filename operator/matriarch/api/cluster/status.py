@@ -73,6 +73,13 @@ class EffectivePooler(Model):
     pause_timeout_milliseconds: int | None = None
 
 
+class EffectiveFailover(Model):
+    """The failover timeouts."""
+
+    stall_timeout: str | None = None
+    silence_timeout: str | None = None
+
+
 class Effective(Model):
     """Effective settings, with defaults applied."""
 
@@ -82,6 +89,7 @@ class Effective(Model):
     mode: str | None = None
     sync: EffectiveSync | None = None
     reads: str | None = None
+    failover: EffectiveFailover | None = None
     health_check: HealthCheck | None = None
     sync_interval_milliseconds: int | None = None
     deletion_policy: str | None = None
@@ -363,6 +371,7 @@ class DatabaseClusterStatus(Status):
     demotion_token: Annotated[str, Field(max_length=1024)] | None = None
     """Single-use token from this cluster's demotion. It promotes another cluster without data loss."""
     last_failover_at: Time | None = None
+    last_failover_cause: str | None = None
     switchover: SwitchoverStatus | None = None
     sync: SyncStatus | None = None
     handled: Handled | None = None

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import AsyncIterator, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from matriarch.cli.kubernetes.pod_client import PodClient
@@ -50,7 +50,7 @@ async def connect(context: str | None = None) -> AsyncIterator[PodClient]:
     choice = chosen()
     kube = PodClient.connect(kubeconfig=choice.file, context=context or choice.context)
     try:
-        yield cast(PodClient, kube)
+        yield kube
     finally:
         await kube.close()
 

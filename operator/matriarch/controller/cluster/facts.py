@@ -55,6 +55,7 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
     own = own_container(status, container)
     state = own.get("state") or {}
+    ended = state.get("terminated") or (own.get("lastState") or {}).get("terminated") or {}
     serves = agent is not None and agent.ready and own.get("ready") is False
     others_unready = any(c["name"] != container and not c.get("ready") for c in status.get("containerStatuses") or ())
     own_spec: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == container), {})
@@ -76,6 +77,7 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
         killed=_waits_after_a_kill(own),
+        oom_killed_at=parse_timestamp(ended.get("finishedAt")) if ended.get("reason") == "OOMKilled" else None,
         cpu_limit=str(((own_spec.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
     )
 
@@ -229,6 +231,7 @@ def agent(answer: Object) -> Agent:
         promised=int(answer.get("promised") or 0),
         fenced=int(answer.get("fenced") or 0),
         refusal=str(answer.get("refusal") or "")[:512],
+        slow=str(answer.get("slow") or ""),
         stuck=str(answer.get("stuck") or "")[:512],
         free_bytes=disk.get("free_bytes") if disk.get("total_bytes") else None,
         total_bytes=disk.get("total_bytes") or None,
@@ -297,6 +300,7 @@ def parse_saved_state(status: Object) -> SavedState:
         switchover=switchover,
         system_identifier=status.get("systemIdentifier") or "",
         holder=(status.get("leadership") or {}).get("holder"),
+        failover_cause=status.get("lastFailoverCause") or "",
         failed_over=parse_timestamp(status.get("lastFailoverAt")),
         not_ready_since=parse_timestamp(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
         down_since=parse_timestamp(available.get("lastTransitionTime")) if available.get("status") == "False" else None,

@@ -77,7 +77,6 @@ def desired_cluster(b: Blueprint) -> DesiredCluster:
         storage=int(quantity(spec.storage.size)),
         health_interval=d.health_interval_milliseconds / 1000,
         advice=tuple(filter(None, _advice(b))),
-        cpu_limit=str(((spec.resources.limits if spec.resources else None) or {}).get("cpu", "")),
         poolers=tuple(names.pooler_service(b.name, suffix) for suffix in d.pooler.suffixes)
         if d.pooler is not None
         else (),
@@ -128,11 +127,6 @@ def _advice(b: Blueprint) -> list[str]:
     found = []
     if len(b.instances) == 2 and b.defaults.sync.durability == "required":
         found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
-    if b.cluster.spec.resources is not None and "cpu" in (b.cluster.spec.resources.limits or {}):
-        found.append(
-            "A CPU limit throttles an instance's heartbeats and can cause failovers; remove it. If a ResourceQuota "
-            "requires one, keep it well above the peak usage."
-        )
     limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
     if "memory" in limits and _buffers(b.defaults) >= quantity(limits["memory"]) * 3 / 4:
         found.append(

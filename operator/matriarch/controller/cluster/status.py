@@ -44,6 +44,7 @@ OWN_CONDITIONS = frozenset(
         "Stalled",
         "Available",
         "SyncDegraded",
+        "PrimarySlow",
         "PoolerAvailable",
         "OwnCertificate",
         "ReplicasHealthy",
@@ -160,6 +161,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "timeline": (holder or {}).get("timeline"),
         "postgresVersion": (holder or {}).get("postgres_version") or before.get("postgresVersion"),
         "lastFailoverAt": cluster_facts.timestamp(memory.failed_over),
+        "lastFailoverCause": memory.failover_cause or None,
         "switchover": _switchover(memory),
         "sync": view.sync,
         "handled": _handled(memory),
@@ -298,6 +300,7 @@ def _effective(view: ClusterView) -> Object:
             "mode": d.mode,
             "sync": {"mode": d.sync.mode, "number": d.sync.number, "durability": d.sync.durability},
             "reads": d.reads,
+            "failover": d.failover,
             "healthCheck": {
                 "intervalMilliseconds": d.health_interval_milliseconds,
                 "timeoutMilliseconds": d.health_timeout_milliseconds,

@@ -40,7 +40,6 @@ class DesiredCluster:
     storage: int = 0
     health_interval: float = 10.0  # seconds
     advice: tuple[str, ...] = ()  # warnings about settings that are accepted but not recommended
-    cpu_limit: str = ""  # the CPU limit that the spec requests
     poolers: tuple[str, ...] = ()  # the names of the pooler Deployments
     replica: bool = False  # the cluster should follow `source`, the host of another site
     source: str = ""
@@ -74,6 +73,7 @@ class Pod:
     waiting: str = ""
     cpu_limit: str = ""  # the effective CPU limit, wherever it came from
     killed: bool = False  # the container got SIGKILL, and the kubelet backs off for minutes before restarting it
+    oom_killed_at: datetime | None = None  # when the container last ran out of memory
     locked_out: bool = False  # its ServiceAccount was deleted and recreated, so the API server rejects its token
     lacks_archive_secrets: bool = False  # it does not mount the credentials and keys that the WAL archive needs now
 
@@ -178,6 +178,7 @@ class Agent:
     volume: str = "ok"  # ok, low or full
     writes_stopped: bool = False  # because the volume is full
     stuck: str = ""  # why a primary that admits clients commits nothing
+    slow: str = ""  # what the commits of a slow primary wait for; see `decide/ha/canary.py`
     read_only: bool = False  # its volume is read-only, and PostgreSQL is not running
     lease: LeaseState | None = None  # the newest Lease that this member has seen, kept on its volume
     promised: int = 0
@@ -249,6 +250,7 @@ class SavedState:
     system_identifier: str = ""
     holder: str | None = None
     failed_over: datetime | None = None  # when the primary last changed without a request
+    failover_cause: str = ""  # a sentence
     not_ready_since: datetime | None = None
     down_since: datetime | None = None  # when the outage began; a replica may have been cloning for an hour before
     current_generation: int | None = None  # the last spec generation at which every Pod was up to date

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster.actions import Action, Announce, BeginSwitchover
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState, Switchover
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
+from matriarch.decide.ha.failover_cause import describe_cause
 from matriarch.decide.verdict import Readiness, Verdict
 
 GIVE_UP = timedelta(seconds=60)
@@ -51,13 +52,27 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
             memory = replace(memory, primary_handled=seen.to)
     if facts.holder is not None and facts.holder != memory.holder:
         requested = running is not None and running.state == "running" and running.to == facts.holder
-        failed_over = now if memory.holder is not None and not requested else memory.failed_over
-        memory = replace(memory, holder=facts.holder, failed_over=failed_over)
+        if memory.holder is not None and not requested:
+            cause = describe_cause(lease.cause, memory.holder) if lease is not None and not facts.follows else ""
+            memory = replace(memory, failed_over=now, failover_cause=cause)
+        memory = replace(memory, holder=facts.holder)
+    memory = _with_oom_cause(facts, memory)
     wanted = facts.desired.primary
     if wanted != memory.primary_handled and (wanted is None or wanted == facts.holder):
         memory = replace(memory, primary_handled=wanted)
     if facts.desired.request is None and memory.request_handled is not None:
         memory = replace(memory, request_handled=None)
+    return memory
+
+
+def _with_oom_cause(facts: ClusterSnapshot, memory: SavedState) -> SavedState:
+    """Refine the failover's cause. The kubelet usually reports an OOM kill only after the failover."""
+    for i in facts.instances:
+        if i.pod is None or i.pod.oom_killed_at is None or memory.failed_over is None:
+            continue
+        was_killed = memory.failover_cause == describe_cause("gone", i.name)
+        if was_killed and abs(memory.failed_over - i.pod.oom_killed_at) < timedelta(minutes=1):
+            return replace(memory, failover_cause=describe_cause("memory", i.name))
     return memory
 
 
@@ -85,7 +100,8 @@ def change_events(before: SavedState, after: SavedState) -> list[Action]:
     """Return the Events for what has changed since the last reconcile."""
     found: list[Action] = []
     if after.failed_over != before.failed_over:
-        found.append(Announce("FailedOver", f"Failed over from {before.holder} to {after.holder}.", warning=True))
+        message = f"Failed over from {before.holder} to {after.holder}. {after.failover_cause}"
+        found.append(Announce("FailedOver", message.strip(), warning=True))
     was, now = before.switchover, after.switchover
     if was is not None and now is not None and was.state == "running" and now.state != "running":
         reason = "SwitchedOver" if now.state == "done" else "SwitchoverAborted"

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 SECOND = 1_000_000_000
 T_FENCE = 1_600_000_000
-"""A primary with neither voter responses nor a Lease renewal for this long fences itself. The kill adds 0.2 s."""
+"""A primary with neither voter responses nor a Lease renewal for this long is suspended, which may take 0.2 s."""
 LEASE = 2_000_000_000
 """How long observers wait after the last sign of life from a silent primary.
 
@@ -70,6 +70,7 @@ class LeaderLiveness:
     fenced: int = 0  # the highest epoch for which the primary reported "fenced"
     since: int = 0  # when this member learned that it is a voter of this primary; no heartbeat was due earlier
     gone: bool = False  # the socket of the primary's PID 1 closed (FIN or RST), and two connects were then refused
+    extra_silence: int = 0  # by how much `failover.silenceTimeout` exceeds LEASE
 
     @property
     def lease_until(self) -> int:
@@ -86,7 +87,7 @@ class LeaderLiveness:
 
         Safety does not depend on this time. It includes `since` only so that a new primary is not suspected at once.
         """
-        return max(self.last_heartbeat, self.since) + SUSPECT
+        return max(self.last_heartbeat, self.since) + SUSPECT + self.extra_silence
 
     def evidence(self, lease: LeaseState) -> Evidence:
         if self.fenced >= lease.epoch > 0:
@@ -143,7 +144,7 @@ def would_promise(voter: Voter, epoch: int) -> VoteResponse:
         return lease_is_over(voter)
     if liveness.evidence(lease) in ("fenced", "gone"):
         return VoteResponse(yes=True)
-    left = liveness.lease_until - liveness.now
+    left = liveness.lease_until + liveness.extra_silence - liveness.now
     if left > 0:
         return VoteResponse(yes=False, why="the primary sent a heartbeat recently", wait=left)
     return VoteResponse(yes=True)
@@ -159,7 +160,7 @@ def lease_is_over(voter: Voter) -> VoteResponse:
     lease, liveness = voter.lease, voter.liveness
     if liveness.evidence(lease) == "fenced" and lease.clean_stop is None:
         return VoteResponse(yes=True)
-    left = voter.renewal_seen + ASYNC_LEASE - liveness.now
+    left = voter.renewal_seen + ASYNC_LEASE + liveness.extra_silence - liveness.now
     if left > 0:
         return VoteResponse(yes=False, why="the Lease was renewed recently", wait=left)
     return VoteResponse(yes=True)
@@ -213,6 +214,21 @@ def may_start_election(candidate: Candidate) -> VoteResponse:
             wait=until - liveness.now,
         )
     return VoteResponse(yes=True)
+
+
+def may_be_starved(liveness: LeaderLiveness, lease: LeaseState, *, heard: int, stall_timeout: int) -> bool:
+    """Return whether a silent primary should get more time, provided that its node still responds.
+
+    `heard` is when its last packet of this epoch arrived. A primary that sends other packets in place of heartbeats is
+    not starved: it has stepped down.
+    """
+    silent_since = max(liveness.last_heartbeat, liveness.since)
+    return (
+        lease.mode == "quorum"
+        and liveness.evidence(lease) == "silent"
+        and heard < silent_since + SUSPECT // 3
+        and liveness.now < silent_since + stall_timeout
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,6 +66,19 @@ class Loss:
         return max(0, self.wal.lsn - self.position.lsn)
 
 
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """The primary of `epoch` was stopped for making no progress, at the Unix time `at`.
+
+    `count` includes the earlier stalls since the last quiet period. `cause` is a key of `failover_cause.DESCRIPTIONS`.
+    """
+
+    epoch: int
+    at: int
+    count: int
+    cause: str
+
+
 UNKNOWN = WalPosition(0, 0)
 
 UPGRADE_PREFIX = "upgrade-"
@@ -127,6 +140,8 @@ class LeaseState:
     revision: int = 0  # counts writes other than renewals; 0 if written by an older agent without this counter
     filling: RestoreHold | None = None  # set while a Restore provides the data
     replaced: tuple[str, ...] = ()  # system identifiers of the data that in-place Restores replaced
+    stall: Stall | None = None  # the latest stall
+    cause: str = ""  # why the holder replaced its predecessor; a key of `failover_cause.DESCRIPTIONS`
 
     @property
     def election_quorum(self) -> int:
@@ -189,8 +204,11 @@ def quorum_fields(state: LeaseState) -> tuple[object, ...]:
 
 
 def without_renewal_fields(state: LeaseState) -> LeaseState:
-    """Return the state without the fields that renewals carry. Changes to those never invalidate a compare-and-swap."""
-    return replace(without_wal_positions(state), no_voters=False)
+    """Return the state without the fields that renewals carry. Changes to those never invalidate a compare-and-swap.
+
+    The same holds for `stall` and `cause`, which older agents drop when they renew.
+    """
+    return replace(without_wal_positions(state), no_voters=False, stall=None, cause="")
 
 
 def without_wal_positions(state: LeaseState) -> LeaseState:

@@ -162,7 +162,7 @@ def force_takeover(state: LeaseState, winner: Member, epoch: int, position: WalP
     led = _led_by(state, winner, epoch, position, nonce)
     assert state.holder is not None
     loss = Loss(epoch, state.holder, state.wal or UNKNOWN, position, forced=True)
-    return replace(led, mode="alone", voters=(), k=0, wal=None, voter_wal=(), opened=False, loss=loss)
+    return replace(led, mode="alone", voters=(), k=0, wal=None, voter_wal=(), opened=False, loss=loss, cause="forced")
 
 
 def complete_switchover(state: LeaseState, epoch: int, position: WalPosition, nonce: str) -> LeaseState:
@@ -174,7 +174,7 @@ def complete_switchover(state: LeaseState, epoch: int, position: WalPosition, no
     _require(state.switchover_target is not None and state.clean_stop is not None, "no switchover target is set")
     _require(epoch > state.epoch, f"epoch {epoch} is not above {state.epoch}")
     assert state.switchover_target is not None
-    return _led_by(state, state.switchover_target, epoch, position, nonce)
+    return replace(_led_by(state, state.switchover_target, epoch, position, nonce), cause="switchover")
 
 
 def successors(state: LeaseState, winner: Member) -> tuple[Member, ...]:

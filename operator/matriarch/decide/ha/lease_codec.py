@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.decide.ha.lease import CleanStop, LeaseState, Loss, Mode, Promotion, RestoreHold
+from matriarch.decide.ha.lease import CleanStop, LeaseState, Loss, Mode, Promotion, RestoreHold, Stall
 from matriarch.decide.ha.member import Member
 from matriarch.decide.replica_cluster.site import encode_site, parse_site
 from matriarch.postgres.timeline import Switch, WalPosition
@@ -60,6 +60,10 @@ def encode(state: LeaseState) -> str:
         doc["filling"] = [state.filling.restore, state.filling.done, *([state.filling.epoch] if state.epoch else [])]
     if state.replaced:
         doc["replaced"] = list(state.replaced)
+    if (stall := state.stall) is not None:
+        doc["stall"] = [stall.epoch, stall.at, stall.count, stall.cause]
+    if state.cause:
+        doc["cause"] = state.cause
     return json.dumps(doc, sort_keys=True, separators=(",", ":"))
 
 
@@ -77,7 +81,7 @@ def decode(text: str) -> LeaseState:
             nonce=str(doc["nonce"]),
             system_identifier=str(doc["systemIdentifier"]),
             opened=bool(doc["opened"]),
-            lineage=tuple(Switch(*map(int, s)) for s in doc["lineage"]),
+            lineage=tuple(Switch(*map(int, switch)) for switch in doc["lineage"]),
             claimed=int(doc["claimed"]),
             promoting=Promotion(*map(int, doc["promoting"])) if doc["promoting"] else None,
             switchover_target=_parse(doc["heir"]),
@@ -91,6 +95,8 @@ def decode(text: str) -> LeaseState:
             revision=int(doc.get("revision") or 0),
             filling=_parse_filling(doc.get("filling"), int(doc["epoch"])),
             replaced=tuple(map(str, doc.get("replaced") or ())),
+            stall=Stall(int(s[0]), int(s[1]), int(s[2]), str(s[3])) if (s := doc.get("stall")) else None,
+            cause=str(doc.get("cause") or ""),
         )
     except (KeyError, IndexError, TypeError, ValueError) as e:
         raise ValueError(f"the Lease's state can't be read: {e}") from e

@@ -22,6 +22,8 @@ ELECTION_GRACE = 2_000_000_000
 
 This applies after it reported "fenced", or if it hears of a promise right after starting.
 """
+SLOW_ELECTION_GRACE = 8_000_000_000
+"""The same, once an election is known to follow a fence. On busy machines or disks it takes several seconds."""
 LISTEN = 600_000_000
 """How long a Lease holder that has just started listens for promises before it reclaims."""
 UNHEARD = 3_000_000_000
@@ -74,6 +76,8 @@ class RoleFacts:
     lease_known_since: int = 0  # since when this agent has had the Lease from a responsive API server
     heard: int = 0  # voters heard from since `lease_known_since`; if there are no voters, any peers
     api_unavailable: bool = False  # the API server does not respond
+    api_allowance: int = 0  # additional time that another member needs to take over, because the API server is slow
+    heartbeats_stopped: bool = False  # the fence could not be reported, so the voters wait for silence
     settled: bool = False  # no change of voters that this agent or an earlier one sent can still take effect
     following: int = 0  # voters that just answered a heartbeat of this epoch and promised no higher one
     current_restore: str = ""  # UID of the Restore whose marker is in the data; read only while the Lease has a hold
@@ -251,9 +255,7 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
                 "start-primary",
                 "the API server is unavailable, and enough voters follow this instance to rule out another primary",
             )
-        known = f.fenced >= lease.epoch or max(f.promise_heard, f.promised) > lease.epoch
-        grace = SWITCHOVER_GRACE if lease.switchover_target is not None else ELECTION_GRACE if known else LISTEN
-        waited = f.now - f.quiet_since
+        grace, waited = _reclaim_delay(f, lease), f.now - f.quiet_since
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
             return Step("wait", "an election may be under way", grace - waited)
         too_few_heard = f.authority == 0 and f.heard < max(lease.k, 1)
@@ -295,6 +297,16 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
         "wait",
         f"the Lease names this instance as primary, but its data is in state {f.data} and needs manual intervention",
     )
+
+
+def _reclaim_delay(f: RoleFacts, lease: LeaseState) -> int:
+    """Return how long a Lease holder without authority leaves the Lease to other members."""
+    fenced, promised = f.fenced >= lease.epoch, max(f.promise_heard, f.promised) > lease.epoch
+    if lease.switchover_target is not None:
+        return SWITCHOVER_GRACE + f.api_allowance
+    if f.heartbeats_stopped or (fenced and promised):
+        return SLOW_ELECTION_GRACE + f.api_allowance
+    return ELECTION_GRACE + f.api_allowance if fenced or promised else LISTEN
 
 
 def _is_unfinished(f: RoleFacts, lease: LeaseState) -> bool:

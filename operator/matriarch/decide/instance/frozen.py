@@ -17,7 +17,7 @@ SECOND = 1_000_000_000
 
 PROBE_EVERY = 5 * SECOND
 FROZEN_AFTER = 5 * SECOND
-"""Longer than the limit for a primary (`canary.DEADLINE`), because no client waits for commits on a standby."""
+"""After this long, new readers are routed elsewhere. Existing sessions are not affected."""
 LONGEST_GAP = 2 * SECOND
 """The most time that counts between two polls, because the whole machine may have been paused."""
 BELIEVED_FOR = 30 * SECOND

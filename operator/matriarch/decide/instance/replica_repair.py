@@ -131,6 +131,7 @@ class PrimaryReport:
     others: int = 0
     used_bytes: int = 0
     tablespaces: bool = False
+    slow: bool = False  # it is short of CPU or waits for its disk, and so may its WAL senders
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +167,7 @@ class StandbyObservation:
     received_lsn: int = 0
     rewind_failed: bool = False
     frozen_since: int = 0  # PostgreSQL accepts no connections; see `frozen.py`
+    busy: bool = False  # the postmaster or the WAL receiver is waiting for a CPU or the disk
     has_wal_receiver: bool = False  # the server is still starting, but already streams and acknowledges
     waits: bool = False  # its WAL has diverged from the primary's, and it must not be rewound yet (S3)
     voter: bool = False
@@ -307,6 +309,8 @@ def choose_repair(
         # Restart as often as needed. Each increase on the primary requires it, and resuming would crash the standby.
         return RepairAction("restart")
     repair = next((r for r in ladder if r not in tried), ladder[-1])
+    if repair not in ("attach", "carry-on") and _may_be_slowness(diagnosis.fault, observation):
+        return RepairAction("wait", "the cause may be a shortage of CPU or a slow disk, which no repair would help")
     if repair == "free-space" and observation.server != "standby":
         return RepairAction("wait", "it is starting with the space that its ballast freed")
     if observation.held and repair not in ("free-space", "carry-on"):
@@ -320,6 +324,12 @@ def choose_repair(
     if repair == "clone":
         return _clone(history, observation, now, ruined=diagnosis.fault in _RUINED)
     return RepairAction(repair)
+
+
+def _may_be_slowness(fault: Fault, observation: StandbyObservation) -> bool:
+    if fault in ("NoStream", "ReceiverStuck"):
+        return observation.busy or (observation.source is not None and observation.source.slow)
+    return fault == "NoConnections" and observation.busy
 
 
 _ACKNOWLEDGES: frozenset[Fault] = frozenset({"NoConnections", "ReplayPaused", "ReplayStuck"})

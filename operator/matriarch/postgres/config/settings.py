@@ -86,7 +86,7 @@ _DEFAULTS = {
     "tcp_keepalives_count": "6",
     "tcp_user_timeout": "60s",
     "max_replication_slots": str(_HOLDING["max_replication_slots"]),
-    "superuser_reserved_connections": "4",  # the agent's canary opens a new connection twice a second
+    "superuser_reserved_connections": "4",  # for the agent's sessions, two of which are the canary's
     "reserved_connections": "4",  # lets backups and the agent connect when clients have used all other slots
     "huge_pages": "off",  # `try` causes SIGBUS if the node has huge pages but the Pod's limit allows none
     "dynamic_shared_memory_type": "sysv",  # a container's /dev/shm is 64 MB, too small for parallel queries

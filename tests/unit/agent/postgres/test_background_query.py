@@ -46,7 +46,7 @@ def test_outcome(tmp_path: Path, said: bytes, hangs_up: bool, outcome: bool | No
             assert attempt.outcome() is None
             session, _ = server.accept()
             assert session.recv(4096) == (
-                b"\0\0\0\x30\0\x03\0\0user\0postgres\0synchronous_commit\0local\0\0" + b"Q\0\0\0\rSELECT 1\0X\0\0\0\x04"
+                b"\0\0\0\x30\0\x03\0\0user\0postgres\0synchronous_commit\0local\0\0" + b"Q\0\0\0\rSELECT 1\0"
             )
             session.sendall(said)
             if hangs_up:

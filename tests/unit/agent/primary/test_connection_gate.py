@@ -62,7 +62,7 @@ class World:
         async def pass_segment() -> None:
             self.did.append("segment")
 
-        async def look() -> Any:
+        async def look(**_: object) -> Any:
             self.made.postgres.status = SimpleNamespace(timeline=self.runs)
             return self.made.postgres.status
 
@@ -72,7 +72,7 @@ class World:
         async def lead_here(epoch: int) -> None:
             self.did.append("rw")
 
-        async def replication() -> list[Any]:
+        async def replication(**_: object) -> list[Any]:
             self.did.append("round")
             return []
 

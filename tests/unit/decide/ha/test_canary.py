@@ -1,148 +1,163 @@
-"""A hung primary is given up within a bound; a slow one, or one on a starving machine, is not."""
+"""A stalled primary is fenced after the timeout. A slow one is only reported."""
 
-from __future__ import annotations
-
+import time
+from dataclasses import replace
 from types import SimpleNamespace
-from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
+from matriarch.agent.clock import SECOND
+from matriarch.agent.primary import canary as task
 from matriarch.agent.primary import demotion
-from matriarch.agent.primary.canary import Canary
-from matriarch.agent.state import GateState, PostgresState, PrimaryState, StatusReport
+from matriarch.agent.state import GateState, PostgresState
 from matriarch.common.errors import Unavailable
-from matriarch.decide.ha.canary import CLOSED_GATE_DELAY, DEADLINE, EVERY, CanaryFacts, verdict
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.ha.canary import CLOSED_GATE_DELAY, QUIET_SECONDS, CanaryPoll, waiting_for
+from matriarch.decide.ha.failover_cause import election_cause
+from matriarch.decide.ha.lease import LeaseState, Stall
+from matriarch.decide.ha.member import Member
+from matriarch.decide.ha.timeouts import FailoverTimeouts
 from tests.unit.support.agent_fakes import FakeInstance
 
-S = 1_000_000_000
-NOW = 100 * S
+
+class Primary:
+    def __init__(self, monkeypatch):
+        self.instance = FakeInstance(
+            env=SimpleNamespace(instance="orders-1"),
+            lease=LeaseState(3, Member("orders-1", "a"), "orders-1", mode="quorum"),
+            leases=self,
+            timeouts=FailoverTimeouts(),
+        )
+        self.calls = AsyncMock()
+        self.successor = AsyncMock(return_value=True)
+        monkeypatch.setattr(task, "successor_exists", self.successor)
+        monkeypatch.setattr(task, "boottime", lambda: 0)
+        for name in ("fence", "handle_postgres_exit", "stop_heartbeats"):
+            monkeypatch.setattr(demotion, name, getattr(self.calls, name))
+        self.canary = task.Canary(self.instance)
+
+    async def change(self, derive):
+        self.instance.lease = lease_codec.decode(lease_codec.encode(derive(self.instance.lease)))
+        return self.instance.lease
+
+    async def run(self, seconds=300, **observed):
+        """Repeat one observation, and return the seconds until PostgreSQL is stopped, or None."""
+        before = len(self.calls.mock_calls)
+        for polls in range(1, int(seconds * 2) + 1):
+            await self.canary.react(CanaryPoll(elapsed=SECOND // 2, **observed))
+            if len(self.calls.mock_calls) > before:
+                return polls / 2
+        return None
+
+
+@pytest.fixture
+def primary(monkeypatch):
+    return Primary(monkeypatch)
 
 
 @pytest.mark.parametrize(
-    ("seen", "expected"),
+    ("postmaster", "own", "others", "wait"),
     [
-        (CanaryFacts(NOW, NOW - S // 10, (NOW - S // 20,)), "good"),
-        (CanaryFacts(NOW, NOW - S, (NOW - S // 2,)), "good"),
-        # nothing for the whole deadline, and two that had most of it
-        (CanaryFacts(NOW, NOW - 2 * S, (NOW - 2 * S, NOW - 3 * S // 2, NOW - S)), "hung"),
-        (CanaryFacts(NOW, NOW - 3 * S, (NOW - S, NOW - S // 2), failed=2), "hung"),
-        (CanaryFacts(NOW, NOW - 3 * S, (NOW - 2 * S,), failed=1), "hung"),
-        # one attempt alone may have met anything
-        (CanaryFacts(NOW, NOW - 3 * S, (NOW - 2 * S, NOW - S)), "late"),
-        (CanaryFacts(NOW, NOW - 3 * S, (), failed=1), "late"),
-        # the agent itself did not get its turns
-        (CanaryFacts(NOW, NOW - 5 * S, (NOW - 2 * S, NOW - 2 * S), failed=3, starved=NOW - S), "late"),
-        (CanaryFacts(NOW, NOW - 9 * S, (NOW - 2 * S, NOW - 2 * S), failed=3, starved=NOW - 2 * S), "hung"),
+        ("S", "R", "RRD", "cpu"),
+        ("R", "D", "RRD", "disk"),
+        ("S", "S", "SSD", "disk"),
+        ("S", "S", "SRR", "other"),
+        ("T", "T", "SRD", "other"),
+        ("D", "D", "DDD", "other"),  # a frozen cgroup
     ],
 )
-def test_verdict(seen: CanaryFacts, expected: str) -> None:
-    assert verdict(seen) == expected
+def test_process_states_show_the_wait(postmaster, own, others, wait):
+    assert waiting_for(postmaster=postmaster, own=own, others=others) == wait
 
 
 @pytest.mark.parametrize(
-    ("instance", "watched"),
+    ("observed", "cause"),
     [
-        ({}, "from the start"),
+        ({"commit": "cpu", "login": "cpu"}, "cpu"),
+        ({"login": "cpu"}, "cpu"),
+        ({"commit": "disk", "login": "disk", "disk_wrote": True}, "disk"),
+        ({"commit": "other", "wal_flushed": True}, "other"),
+    ],
+)
+async def test_a_slow_primary_is_reported_until_it_recovers(primary, observed, cause):
+    assert await primary.run(**observed) is None
+    assert (primary.instance.primary.slow_cause, primary.instance.primary.stuck_reason) == (cause, "")
+    await primary.run(30)
+    assert primary.instance.primary.slow_cause is None
+
+
+@pytest.mark.parametrize(
+    ("observed", "cause"),
+    [
+        ({"commit": "disk"}, "disk"),
+        ({"commit": "other", "disk_wrote": True}, "commits"),
+        ({"login": "other", "wal_flushed": True}, "connections"),
+    ],
+)
+async def test_a_stall_is_fenced_after_the_timeout(primary, observed, cause):
+    assert await primary.run(14.5, **observed) is None
+    await primary.run(0.5)  # a late success is progress
+    assert await primary.run(**observed) == 15
+    assert election_cause(primary.instance.lease, "fenced") == cause
+    assert election_cause(replace(primary.instance.lease, epoch=4), "fenced") == "fenced"
+
+
+async def test_repeated_stalls_lengthen_the_wait_until_a_quiet_period(primary):
+    assert [await primary.run(commit="disk") for _ in range(6)] == [15, 30, 60, 120, 240, 240]
+    await primary.change(lambda s: replace(s, stall=Stall(2, int(time.time()) - QUIET_SECONDS - 20, 6, "disk")))
+    assert await primary.run(commit="disk") == 15
+
+
+async def test_a_pause_of_the_machine_is_no_stall(primary):
+    await primary.canary.react(CanaryPoll(elapsed=600 * SECOND, commit="other"))
+    assert await primary.run(10, commit="other") is None
+
+
+async def test_a_stall_without_a_healthy_successor_is_only_reported(primary):
+    primary.successor.return_value = False
+    assert await primary.run(commit="disk") is None
+    assert primary.instance.primary.stuck_reason
+    primary.successor.return_value = True  # shared storage recovers, on the replicas first
+    assert await primary.run(1.5, commit="disk") is None
+    assert await primary.run(1) is None
+    assert not primary.instance.primary.stuck_reason
+
+
+async def test_a_stall_is_not_fenced_while_the_lease_cannot_be_written(primary):
+    primary.change = AsyncMock(side_effect=Unavailable("no response"))
+    assert await primary.run(commit="disk") is None
+
+
+async def test_exhausted_transaction_ids_are_reported(primary):
+    await primary.canary.react(CanaryPoll(elapsed=SECOND), out_of_ids=True)
+    assert "transaction IDs" in primary.instance.primary.stuck_reason
+
+
+@pytest.mark.parametrize("killable", [True, False])
+async def test_mode_async_restarts_in_place_before_it_risks_an_election(primary, killable):
+    await primary.change(lambda s: replace(s, mode="async"))
+    primary.calls.handle_postgres_exit.side_effect = None if killable else Unavailable("blocked on the disk")
+    for _ in range(2):
+        await primary.run(commit="disk")
+    names = [call[0] for call in primary.calls.mock_calls]
+    assert names == ["handle_postgres_exit", *([] if killable else ["stop_heartbeats"]), "fence"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "watched"),
+    [
+        ({}, "at once"),
         ({"gate": GateState("closed")}, "later"),
         ({"gate": GateState("closed"), "postgres": PostgresState(stopping=1)}, "never"),
         ({"server_role": "standby"}, "never"),
         ({"is_holder": False}, "never"),
     ],
 )
-def test_who_is_tried_and_from_when_on(instance: dict[str, Any], watched: str) -> None:
-    """A winner that hangs before its door opens would keep the lead for ever, and nobody would get in."""
-    made = FakeInstance(
-        server_role="standby", is_holder=True, gate=GateState(state="open"), postgres=PostgresState(stopping=0)
-    )
-    canary = Canary(made)  # type: ignore[arg-type]
-    assert not canary._is_watched(NOW)
-    vars(made).update({"server_role": "primary"} | instance)
-    assert canary._is_watched(NOW + 1) == (watched == "from the start")
-    assert canary._is_watched(NOW + CLOSED_GATE_DELAY) == (watched != "never")
-
-
-async def test_a_hang_that_nobody_can_take_over_from_is_told_until_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(demotion, "enough_voters", lambda _: False)
-    instance = FakeInstance(report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""))
-    canary = Canary(instance)  # type: ignore[arg-type]
-    now = canary._succeeded + 3 * S
-    canary._failed = 2
-    await canary._act(now)
-    assert "does not complete commits" in instance.primary.stuck_reason
-    assert list(instance.report.warnings) == ["canary"]
-
-    for out_of_ids, told in ((True, "PostgreSQL is out of transaction IDs"), (False, "")):
-        canary._attempts = {Mock(outcome=lambda: True, out_of_ids=out_of_ids): now}
-        canary._collect(now)
-        await canary._act(now)
-        assert (instance.primary.stuck_reason, instance.report.warnings) == (told, {})
-
-
-@pytest.mark.parametrize(("mode", "does"), [("quorum", "fence"), ("async", "restart")])
-async def test_who_hangs_in_mode_async_is_started_again(monkeypatch: pytest.MonkeyPatch, mode: str, does: str) -> None:
-    """The word "fenced" would elect at once a replica that may lack acknowledged writes; here they all are."""
-    done: list[str] = []
-
-    async def fence(*_: object) -> None:
-        done.append("fence")
-
-    async def postgres_ended(*_: object) -> None:
-        done.append("restart")
-
-    monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
-    monkeypatch.setattr(demotion, "fence", fence)
-    monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
-    canary = Canary(
-        FakeInstance(
-            report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""), lease=SimpleNamespace(mode=mode)
-        )
-    )  # type: ignore[arg-type]
-    for _ in range(2):
-        canary._failed = 2
-        await canary._act(canary._succeeded + 3 * S)
-    assert done == [does, "fence"], "a start that did not help is no remedy"
-
-
-async def test_a_disk_that_hangs_lets_the_lease_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    done: list[str] = []
-
-    async def fall_silent(*_: object) -> None:
-        done.append("silent")
-
-    async def postgres_ended(*_: object) -> None:
-        raise Unavailable("its processes wait for the disk")
-
-    monkeypatch.setattr(demotion, "enough_voters", lambda _: True)
-    monkeypatch.setattr(demotion, "stop_heartbeats", fall_silent)
-    monkeypatch.setattr(demotion, "handle_postgres_exit", postgres_ended)
-    canary = Canary(
-        FakeInstance(
-            report=StatusReport(warnings={}), primary=PrimaryState(stuck_reason=""), lease=SimpleNamespace(mode="async")
-        )
-    )  # type: ignore[arg-type]
-    canary._failed = 2
-    await canary._act(canary._succeeded + 3 * S)
-    assert done == ["silent"]
-
-
-def test_a_hang_is_found_within_the_deadline_and_one_beat() -> None:
-    """Attempts begin every half second, the last good one ended just before the next was due."""
-    hang = NOW
-    begun = range(hang, hang + 10 * S, EVERY)
-    for now in range(hang, hang + 10 * S, S // 10):
-        waiting = tuple(b for b in begun if now - DEADLINE < b <= now)
-        seen = CanaryFacts(now, hang, waiting, failed=sum(b <= now - DEADLINE for b in begun))
-        if verdict(seen) == "hung":
-            break
-    assert now - hang <= DEADLINE + EVERY
-
-
-@given(
-    age=st.integers(0, 2 * DEADLINE), waiting=st.lists(st.integers(0, DEADLINE), max_size=8), failed=st.integers(0, 9)
-)
-def test_a_commit_within_the_deadline_keeps_the_primary(age: int, waiting: list[int], failed: int) -> None:
-    seen = CanaryFacts(NOW, NOW - age, tuple(NOW - w for w in waiting), failed)
-    assert (verdict(seen) == "hung") <= (age >= DEADLINE)
+def test_a_primary_is_probed_even_before_its_gate_opens(changes, watched):
+    instance = FakeInstance(server_role="standby", is_holder=True, gate=GateState(state="open"))
+    canary = task.Canary(instance)
+    assert not canary._is_watched(0)
+    vars(instance).update({"server_role": "primary"} | changes)
+    assert canary._is_watched(1) == (watched == "at once")
+    assert canary._is_watched(CLOSED_GATE_DELAY) == (watched != "never")

@@ -21,6 +21,7 @@ from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.replication.following import WAITS_FOR_WAL
 from matriarch.agent.postgres.replication.quorum import Quorum
 from matriarch.agent.postgres.replication.slots import PhysicalSlots
+from matriarch.agent.supervisor.processes import is_busy
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.settings import SHARED_DEFAULTS, lower_than_primary
 from matriarch.postgres.lsn import parse_lsn
@@ -127,6 +128,11 @@ class StandbyRepair:
     def has_wal_receiver(self) -> bool:
         """Return whether a WAL receiver is running. This works even if the server does not accept connections."""
         return bool(self._handle.children(processes.is_walreceiver))
+
+    def is_busy(self) -> bool:
+        """Return whether the postmaster or the WAL receiver is running, or is waiting for a CPU or the disk."""
+        pids = (self._handle.postmaster(), *self._handle.children(processes.is_walreceiver))
+        return any(is_busy(pid) for pid in pids if pid is not None)
 
     def startup_process(self) -> tuple[str, float]:
         """Return the title of the startup process and its CPU time in seconds, or `("", 0.0)` if there is none.

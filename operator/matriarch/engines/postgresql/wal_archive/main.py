@@ -36,8 +36,8 @@ from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
 
-_NICE = 5  # Lower priority than the agent and the heartbeat, on a level with PostgreSQL's processes.
-_OOM_SCORE = 900  # Out of 1000, so that the OOM killer picks this process first.
+_NICE = 19  # Lower priority than the agent and the heartbeat, on a level with PostgreSQL's processes.
+_OOM_SCORE = 900  # Out of 1000, so that the OOM killer picks this process first, unless it kills the container.
 _PARENT_EVERY = 1.0  # Seconds between checks that the parent is still alive.
 _DATA_EVERY = 1.0  # Seconds between checks of the data directory's system identifier.
 _STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The archiver's own backoff then takes over.

@@ -1,0 +1,30 @@
+"""Why a primary was replaced. The successor records a key in the Lease, and the controller explains it. Pure."""
+
+from __future__ import annotations
+
+from matriarch.decide.ha.election import Evidence
+from matriarch.decide.ha.lease import LeaseState
+
+DESCRIPTIONS = {
+    "fenced": "PostgreSQL on {} crashed or was killed, or its Pod was deleted",
+    "gone": "The container of {} was killed, or its Pod was deleted",
+    "silent": "{} stopped sending heartbeats: its node, network or container was down or paused",
+    "disk": "The volume of {} stalled for longer than failover.stallTimeout",
+    "commits": "PostgreSQL on {} completed no commit within failover.stallTimeout",
+    "connections": "PostgreSQL on {} accepted no connection within failover.stallTimeout",
+    "switchover": "{} handed over without a request, because its Pod was deleted or its volume was full",
+    "forced": "A user forced a takeover from {}",
+    "memory": "The container of {} ran out of memory",
+}
+
+
+def election_cause(lease: LeaseState, evidence: Evidence) -> str:
+    """Return the cause of an election against the primary of `lease`."""
+    if lease.stall is not None and lease.stall.epoch == lease.epoch:
+        return lease.stall.cause
+    return "silent" if evidence == "fresh" else evidence
+
+
+def describe_cause(cause: str, old_primary: str) -> str:
+    """Return one sentence, or an empty string if the cause is unknown, as after an election by older agents."""
+    return f"{DESCRIPTIONS[cause].format(old_primary)}." if cause in DESCRIPTIONS else ""
