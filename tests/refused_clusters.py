@@ -20,6 +20,7 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".version": {"version": "17"},
     ".instances": {"instances": 1},
     ".primary": {"primary": "orders-1"},
+    ".failover": {"failover": {}},
     ".replica": {"replica": REPLICA},
     ".replication.mode": {"replication": {"mode": "primary-replica"}},
     ".replication.sync": {"replication": {"sync": {"mode": "async"}}},
@@ -45,6 +46,15 @@ _SQLITE_MESSAGES = {rule.field: rule.message for rule in SQLITE_SPEC}
 _SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
 CLUSTERS: tuple[Bad, ...] = (
+    *(
+        cluster(
+            f"a {name} of {value}",
+            {"failover": {name: value}},
+            f"spec.failover.{name}",
+            f"{name} is out of range: set a duration from 2s to 1h",
+        )
+        for name, value in (("silenceTimeout", "1.5s"), ("stallTimeout", "1h1s"))
+    ),
     cluster(
         "a KMS key without KMS",
         _store(s3={**S3, "serverSideEncryption": {"algorithm": "AES256", "kmsKeyId": "alias/backups"}}),

@@ -29,6 +29,12 @@ def cluster(*conditions: str, spec: dict | None = None, **replica: object) -> di
     return resource(*conditions, *healthy, spec=spec, primary="orders-1", instanceStatuses=instances, backup=backup)
 
 
+def test_the_cause_of_the_last_failover_is_shown():
+    state = cluster()
+    state["status"] |= {"lastFailoverAt": "2026-11-21T02:00:00Z", "lastFailoverCause": "The volume stalled."}
+    assert "The volume stalled." in check_replication(replication_facts(state))[-1].detail
+
+
 def problems(checks) -> set[str]:
     return {f"{check.name} {check.result}" for check in checks if check.result in ("warn", "fail")}
 
@@ -45,6 +51,7 @@ def problems(checks) -> set[str]:
         (cluster("ReplicasHealthy False CrashLoop"), {"nodes fail"}),
         (cluster("Ready False AgentsUnreachable"), {"network fail"}),
         (cluster("SyncDegraded True TooFewReplicas"), {"sync fail"}),
+        (cluster("PrimarySlow True SlowDisk"), {"nodes warn"}),
         (cluster("Advice True CpuLimited"), {"settings warn"}),
         (cluster("Available False ReplicaCluster"), set()),
     ],

@@ -31,6 +31,7 @@ class ReplicationFacts:
     conditions: Mapping[str, Problem] = field(default_factory=dict)
     """The faults, by a DatabaseCluster's condition types. A server outside Kubernetes uses the same terms."""
     lag_age: str = ""  # such as " (as of 3m ago)", if the lag is not current
+    last_failover: str = ""  # its time and cause
 
 
 # For each condition type: the check, its result, and the next step.
@@ -40,6 +41,7 @@ _CONDITIONS: Mapping[str, tuple[str, Result, str]] = {
     "InstanceWarnings": ("settings", "warn", "Correct what the message names."),
     "SyncDegraded": ("sync", "warn", "Bring the missing replicas back."),
     "PossibleLoss": ("sync", "warn", "Check which writes are missing, then acknowledge the loss."),
+    "PrimarySlow": ("nodes", "warn", "A failover would not help; remove the cause."),
     "Available": ("nodes", "fail", "Read the primary's log."),
     "Stalled": ("nodes", "fail", "This needs manual intervention, as the message describes."),
     "ReplicasHealthy": ("nodes", "fail", "Read the replica's log."),
@@ -75,6 +77,8 @@ def check_replication(facts: ReplicationFacts) -> list[Check]:
     for name, detail in passed.items():
         own = [check for check in found if check.name == name]
         checks += or_pass(name, own, detail) if detail else own or [Check(name, "skip", skipped)]
+    if facts.last_failover:
+        checks.append(Check("failover", "pass", facts.last_failover))
     return checks
 
 

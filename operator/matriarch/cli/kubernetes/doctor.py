@@ -191,8 +191,14 @@ def replication_facts(cluster: Object) -> ReplicationFacts:
         for each in status.get("instanceStatuses") or ()
     )
     pending = tuple(status.get("pendingRestart") or ())
+    failed_over, cause = status.get("lastFailoverAt"), status.get("lastFailoverCause", "Its cause was not recorded.")
     return ReplicationFacts(
-        cluster["metadata"]["name"], nodes, pending, _faults(cluster), lag_age(status, datetime.now(UTC))
+        cluster["metadata"]["name"],
+        nodes,
+        pending,
+        _faults(cluster),
+        lag_age(status, datetime.now(UTC)),
+        last_failover=f"The last failover was at {failed_over}. {cause}" if failed_over else "",
     )
 
 
