@@ -84,12 +84,15 @@ class Resolver(asyncio.SelectorEventLoop):
 class Writer:
     """One connection's worth of writes."""
 
-    def __init__(self, uri: str, run: Run, client: int, log: TextIO, interval: float) -> None:
+    def __init__(
+        self, uri: str, run: Run, client: int, log: TextIO, interval: float, *, timeout: float = STATEMENT_TIMEOUT
+    ) -> None:
         self._uri = uri
         self._run = run
         self._client = client
         self._log = log
         self._interval = interval
+        self._timeout = timeout
         self._connection: Any = None
         self._warned = False
 
@@ -136,7 +139,7 @@ class Writer:
     async def _insert(self, key: int) -> tuple[Outcome, str]:
         self._warned = False
         try:
-            await self._connection.execute(INSERT, key, timeout=STATEMENT_TIMEOUT)
+            await self._connection.execute(INSERT, key, timeout=self._timeout)
         except asyncpg.PostgresError as e:
             lost = e.sqlstate in SESSION_ENDED or isinstance(e, asyncpg.PostgresConnectionError)
             return ("unknown" if lost else "failed"), _words(e)
@@ -178,7 +181,16 @@ async def prepare(uri: str, seconds: float = 30.0) -> None:
             return
 
 
-async def write(uri: str, run: Run, log: TextIO, *, clients: int, interval: float, seconds: float | None) -> None:
+async def write(
+    uri: str,
+    run: Run,
+    log: TextIO,
+    *,
+    clients: int,
+    interval: float,
+    seconds: float | None,
+    timeout: float = STATEMENT_TIMEOUT,
+) -> None:
     """Runs all writers until SIGTERM, SIGINT or `seconds`."""
     stop, busy = asyncio.Event(), asyncio.Event()
     busy.set()
@@ -195,7 +207,9 @@ async def write(uri: str, run: Run, log: TextIO, *, clients: int, interval: floa
     if seconds is not None:
         loop.call_later(seconds, end)
     await prepare(uri)
-    await asyncio.gather(*(Writer(uri, run, i, log, interval).write(stop, busy) for i in range(clients)))
+    await asyncio.gather(
+        *(Writer(uri, run, i, log, interval, timeout=timeout).write(stop, busy) for i in range(clients))
+    )
 
 
 def _end_with(parent: int) -> None:
@@ -212,6 +226,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--run", type=int, help="the run's number, part of each id; the time by default")
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--interval", type=float, default=INTERVAL, help="seconds between two writes of a client")
+    parser.add_argument("--timeout", type=float, default=STATEMENT_TIMEOUT, help="seconds to wait for a write")
     parser.add_argument("--seconds", type=float, help="stop by itself after so long; else at SIGTERM")
     parser.add_argument("--resolve", action="append", default=[], metavar="NAME=ADDRESS")
     args = parser.parse_args(arguments)
@@ -226,7 +241,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         args.log.open("w", buffering=1) as log,
         asyncio.Runner(loop_factory=lambda: Resolver(names)) as runner,
     ):
-        runner.run(write(uri, run, log, clients=args.clients, interval=args.interval, seconds=args.seconds))
+        runner.run(
+            write(
+                uri, run, log, clients=args.clients, interval=args.interval, seconds=args.seconds, timeout=args.timeout
+            )
+        )
     return 0
 
 

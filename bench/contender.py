@@ -33,6 +33,9 @@ class Contender(Protocol):
     def instances(self) -> Sequence[str]:
         """Every pod's name."""
 
+    def epoch(self) -> int:
+        """A number that grows with every promotion."""
+
     def pod(self, instance: str) -> Object: ...
     def node_of(self, instance: str) -> str: ...
 

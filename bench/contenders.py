@@ -20,7 +20,7 @@ from dev.kubebox import cluster as lifecycle
 from dev.kubebox import names
 from dev.kubectl import Kubectl, wait
 from dev.ownership import own_namespace
-from dev.product import Cluster, Database
+from dev.product import Cluster, Database, cluster_manifest
 
 if TYPE_CHECKING:
     from bench.patroni.manifests import Settings
@@ -83,6 +83,8 @@ class Matriarch:
     name: str
     pooler: bool = False
     archive: bool = False
+    store: bool = False  # a backup store without WAL archiving
+    limits: dict[str, str] = field(default_factory=dict)
     images: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -95,16 +97,20 @@ class Matriarch:
 
     def prepare(self) -> None:
         """Installs the operator and waits until every instance runs the present sources' image and is ready."""
-        self.images = self.ground.load_images()
-        install.Helm(self.ground.kubeconfig).install(install.values(self.images))
+        self._install()
         if self.cluster.get() is None:
             own_namespace(self.kubectl, self.namespace)
             say(f"making the DatabaseCluster {self.namespace}/{self.name}")
-        if self.archive:
+        if self.archive or self.store:
             archiving.Archive(self.cluster, self._nodes).provide()
         self.cluster.apply(**self._spec())
         wait("every instance on the present image", self._current, timeout=WHOLE, show=self.cluster.describe)
         self.cluster.wait_ready(timeout=WHOLE)
+
+    def _install(self) -> None:
+        if not self.images:
+            self.images = self.ground.load_images()
+            install.Helm(self.ground.kubeconfig).install(install.values(self.images))
 
     @property
     def _nodes(self) -> Nodes:
@@ -118,6 +124,10 @@ class Matriarch:
             spec["pooler"] = {}
         if self.archive:
             spec["backup"] = archiving.settings(self._nodes)
+        elif self.store:
+            spec["backup"] = {"stores": archiving.settings(self._nodes)["stores"]}
+        if self.limits:
+            spec["resources"] = {**cluster_manifest(self.name)["spec"]["resources"], "limits": self.limits}
         return spec
 
     def _current(self) -> bool:
@@ -128,13 +138,21 @@ class Matriarch:
 
     def recover(self, *, healed: bool) -> None:
         """A new cluster in place of one that did not become whole again."""
-        if healed:
-            return
+        if not healed:
+            self.renew()
+
+    def renew(self) -> None:
+        """Replace the cluster with an empty one."""
+        self._install()
+        self.remove()
+        self.prepare()
+
+    def remove(self) -> None:
+        """Delete the cluster with its volumes and its Lease."""
         self.kubectl.delete("databasecluster", self.name, self.namespace)
         chosen = f"matriarch.dev/cluster={self.name}"
         for kind in ("pod", "persistentvolumeclaim", "lease"):
             self.kubectl.run("delete", kind, "-n", self.namespace, "-l", chosen, "--ignore-not-found", timeout=120)
-        self.prepare()
 
     def database(self) -> Database:
         """As clients reach it: by the Secret's `uri`, or by its `pooler-uri`."""
@@ -161,6 +179,7 @@ class Peer:
     namespace: str
     settings: str
     image: str
+    limits: dict[str, str] = field(default_factory=dict)
 
     @property
     def cluster(self) -> Patroni:
@@ -177,8 +196,11 @@ class Peer:
 
     def _make(self) -> None:
         say(f"making Patroni's cluster in {self.namespace}, settings {self.settings}")
-        self.cluster.create(self.image, cast("Settings", self.settings), VOLUME)
+        self.cluster.create(self.image, cast("Settings", self.settings), VOLUME, self.limits)
         self.cluster.wait_ready(timeout=120)
+
+    def remove(self) -> None:
+        self.cluster.remove()
 
     def recover(self, *, healed: bool) -> None:
         """Leaves nothing of a run that the next one would meet."""

@@ -172,7 +172,7 @@ def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Reco
             together.each(some, Peer.renew)
             _peers_runs(some, args, logs, found)
         finally:
-            together.each(some, lambda peer: peer.cluster.remove())
+            together.each(some, Peer.remove)
 
 
 def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Literal, Protocol
 
 from bench import processes as pods
 from bench.fulldisk import FullDisk
+from bench.history.hang import hang
+from bench.history.scene import locate
 from bench.places import holds_ready, place_primary
 from dev.host import DevError
 from dev.kubectl import wait
@@ -29,6 +31,7 @@ Direction = Literal["both", "in", "out"]
 
 CUT = 20.0  # seconds that a cut lasts, at least
 API_AWAY = 90.0  # seconds that the API server is stopped
+LONGEST_FREEZE = 150.0  # seconds; longer than a run waits for writes to resume
 ROUTES_AGAIN = 60.0
 """Seconds until every kube-proxy has heard from an API server that was away: it asks again after 30 s at most, and a
 random time as long (client-go's reflector). Until then a node sends clients where they went before."""
@@ -95,6 +98,7 @@ class Fault:
     prepare: Callable[[Victim], Blow]
     hold: float = 0.0
     settle: float = 0.0
+    stalls: bool = False  # detected by `stallTimeout`, which grows when one cluster is fenced repeatedly
 
     @property
     def at_node(self) -> bool:
@@ -155,6 +159,16 @@ def _freeze(victim: Victim) -> Blow:
         _signal_all(frozen, signal.SIGSTOP)
 
     return Blow(strike, lambda: _signal_all(frozen, signal.SIGCONT))
+
+
+def _freeze_disk(victim: Victim) -> Blow:
+    victim.local()
+    volume, frozen = locate(victim.cluster, victim.instance).volume, contextlib.ExitStack()
+
+    def strike() -> None:
+        frozen.callback(hang(volume, limit=LONGEST_FREEZE))
+
+    return Blow(strike, frozen.close)
 
 
 def _cut(direction: Direction) -> Callable[[Victim], Blow]:
@@ -231,7 +245,10 @@ FAULTS: Mapping[str, Fault] = {
         Fault("backend-kill", "one session's process at the primary is killed with -9", _backend),
         Fault("agent-kill", "the process that decides beside the primary is killed with -9", _agent),
         Fault("pid1-kill", "PID 1 of the primary's container is killed with -9", _pid1),
-        Fault("postmaster-freeze", "every PostgreSQL process of the primary is stopped by SIGSTOP", _freeze),
+        Fault(
+            "postmaster-freeze", "every PostgreSQL process of the primary is stopped by SIGSTOP", _freeze, stalls=True
+        ),
+        Fault("disk-freeze", "the primary's volume accepts no writes (fsfreeze)", _freeze_disk, stalls=True),
         Fault("pod-delete", "the primary's pod is deleted with its grace", lambda v: Blow(v.delete)),
         Fault(
             "pod-delete-now",

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.client import CLIENT_ERRORS, Run
+from bench.client import CLIENT_ERRORS, STATEMENT_TIMEOUT, Run
 from bench.figures import Attempt, Figures, figures, parse
 from dev.host import PROJECT, DevError
 
@@ -30,11 +30,19 @@ class Load:
         load.stop()
     """
 
-    def __init__(self, database: Database, log: Path, *, clients: int = 4, interval: float = 0.010) -> None:
+    def __init__(
+        self,
+        database: Database,
+        log: Path,
+        *,
+        clients: int = 4,
+        interval: float = 0.010,
+        timeout: float = STATEMENT_TIMEOUT,
+    ) -> None:
         self.database = database
         self.log = log
         self.run = Run.now()
-        self._options = ["--clients", str(clients), "--interval", str(interval)]
+        self._options = ["--clients", str(clients), "--interval", str(interval), "--timeout", str(timeout)]
         self._process: subprocess.Popen[str] | None = None
         self._stopped = 0
         self._read = 0  # bytes of the log

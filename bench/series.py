@@ -37,6 +37,8 @@ class Series:
 
     def run(self, fault: str, *, place: str | None = None) -> None:
         """One run, with the primary on the node `place` if that is given. Raises DevError when it can't be made."""
+        if FAULTS[fault].stalls and self.product == "matriarch":
+            self.recover(healed=False)  # a new cluster, so that the run measures a first fence
         seen = self.bench.run(FAULTS[fault], place=place)
         kept = record(
             seen,

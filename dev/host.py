@@ -44,6 +44,7 @@ PACKAGES = {
     "mount": "mount",
     "nft": "nftables",
     "nsenter": "util-linux",
+    "pgbench": "postgresql",
     "runc": "runc",
     "sysctl": "procps",
     "tc": "iproute2",

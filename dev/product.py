@@ -1,12 +1,13 @@
 """Matriarch as its users meet it: resources they write, states they wait for, databases they connect to.
 
 Shared by the demo, the benchmarks and the end-to-end tests, so that all three say the same thing in the same words.
-Nothing here looks behind the resources' status and the Secrets.
+Nothing here looks behind the resources' status, the Lease and the Secrets.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -68,6 +69,15 @@ class Cluster:
         if not found:
             raise DevError(f"DatabaseCluster {self.name} has no primary in its status")
         return str(found)
+
+    def lease_state(self) -> Object:
+        """Return the leadership state in the cluster's Lease, or {} if there is none. The status may lag behind it."""
+        lease = self.kubectl.get("lease", self.name, self.namespace) or {}
+        state: Object = json.loads(lease.get("metadata", {}).get("annotations", {}).get("matriarch.dev/state", "{}"))
+        return state
+
+    def epoch(self) -> int:
+        return int(self.lease_state()["epoch"])
 
     def apply(self, **spec: Any) -> None:
         """Creates or changes it by `kubectl apply`, which waits for nothing."""

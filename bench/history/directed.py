@@ -23,7 +23,7 @@ from bench.history.lawful import Replayed
 from bench.history.load import Load, final
 from bench.history.ops import Verdict
 from bench.history.piece import say
-from bench.history.scene import Place, Scene, lease_state
+from bench.history.scene import Place, Scene
 from bench.history.session import boottime
 from dev.host import DevError
 from dev.kubectl import wait
@@ -44,8 +44,7 @@ class Stage:
 
     def holder(self) -> str:
         """The instance that the Lease names."""
-        cluster = self.ground.cluster
-        return on.holder(lease_state(cluster.kubectl, cluster.namespace, cluster.name))
+        return on.holder(self.ground.cluster.lease_state())
 
     def successor(self, of: str, *, timeout: float = 60.0) -> Place:
         """Who leads after `of`, once clients write there."""

@@ -5,6 +5,7 @@ Processes are killed and stopped from the host, which sees those of every pod: n
 
 from __future__ import annotations
 
+import contextlib
 import random
 import signal
 import time
@@ -19,6 +20,7 @@ from bench.history.hang import hang
 from bench.history.scene import Pick, Place, Scene
 from bench.processes import Process, servers
 from dev.host import DevError, say
+from dev.kubebox import slow_api, slowness
 
 Undo = Callable[[], None]
 Strike = Callable[[Scene, Place, random.Random], Undo | None]
@@ -130,6 +132,28 @@ def _hang(scene: Scene, place: Place, rng: random.Random) -> Undo:
     return hang(place.volume)
 
 
+def _begin(fault: contextlib.AbstractContextManager[object]) -> Undo:
+    stack = contextlib.ExitStack()
+    stack.enter_context(fault)
+    return stack.close
+
+
+def _starve_cpu(scene: Scene, place: Place, rng: random.Random) -> Undo:
+    millicores = rng.choice((10, 30, 100))
+    say(f"{place.instance}: the CPU limit is {millicores}m")
+    return _begin(slowness.cpu_starved(scene.nodes.cluster, place.first_pid(), millicores))
+
+
+def _throttle_volume(scene: Scene, place: Place, rng: random.Random) -> Undo:
+    kilobytes = rng.choice((50, 200, 1000))
+    say(f"{place.instance}: the volume writes {kilobytes} kB/s")
+    return _begin(slowness.volume_throttled(scene.nodes.cluster, place.mount(), kilobytes * 1000))
+
+
+def _slow_api(scene: Scene, place: Place, rng: random.Random) -> Undo:
+    return _begin(slow_api.responses_delayed(scene.nodes.cluster))
+
+
 def _delete_volume(scene: Scene, place: Place, rng: random.Random) -> None:
     """Its Pod too: as long as that is there, Kubernetes keeps the volume."""
     cluster = scene.cluster
@@ -227,6 +251,7 @@ def _delete_lease(scene: Scene, place: Place, rng: random.Random) -> None:
 SUPERVISOR, AGENT, HEARTBEAT = (on.titled(f"matriarch.agent.{name}") for name in ("supervisor", "main", "heartbeat"))
 PRIMARY, REPLICA = ("primary",), ("replica",)
 CUT = (2.0, 20.0)
+SLOW = (5.0, 20.0)
 NOT_RESTORED = ("etcd-restore", "etcd-restore-older", "volume-delete")
 """What a restored etcd says of a volume that was deleted meanwhile does not bring it back: that is for a person."""
 JUMPS = (3600, 30, -30, -600)
@@ -272,6 +297,9 @@ FAULTS: Mapping[str, Fault] = {
         ),
         Fault("disk-full", "the volume is full", _fill, hold=(3.0, 15.0)),
         Fault("disk-hang", "the volume takes no write", _hang, hold=(0.5, 15.0)),
+        Fault("disk-slow", "the volume writes 50 to 1000 kB/s", _throttle_volume, hold=SLOW, apart=("volume-delete",)),
+        Fault("cpu-starve", "the container gets 10m to 100m of CPU", _starve_cpu, hold=SLOW, stale_reads=True),
+        Fault("api-slow", "API responses to Pods take 2 to 6 s", _slow_api, PRIMARY, hold=(10.0, 30.0)),
         Fault(
             "volume-delete",
             "the volume is deleted, with its pod",

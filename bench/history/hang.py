@@ -14,14 +14,14 @@ from pathlib import Path
 
 from dev.host import DevError, run, succeeds
 
-LIMIT = 30  # seconds; longer than any fault holds
+LIMIT = 60  # seconds; longer than any fault holds
 
 
-def hang(volume: Path | None) -> Callable[[], None]:
-    """From now on; what it returns ends it."""
-    if volume is None or not volume.is_dir():
+def hang(volume: Path | None, limit: float = LIMIT) -> Callable[[], None]:
+    """Freeze the volume for at most `limit` seconds, and return the function that thaws it."""
+    if volume is None or not volume.is_mount():
         raise DevError("the volume is not on this machine")
-    guard = subprocess.Popen(["sh", "-c", f"sleep {LIMIT}; fsfreeze --unfreeze ."], cwd=volume, start_new_session=True)
+    guard = subprocess.Popen(["sh", "-c", f"sleep {limit}; fsfreeze --unfreeze ."], cwd=volume, start_new_session=True)
 
     def end() -> None:
         thaw(volume)

@@ -9,11 +9,11 @@ import threading
 from datetime import UTC, datetime
 from pathlib import Path
 
+from bench.contender import Contender
 from bench.history.lawful import Replayed, replayed
 from dev.dump import dump
 from dev.host import DevError
 from dev.install import NAMESPACE
-from dev.product import Cluster
 
 
 class PodLogs:
@@ -71,7 +71,7 @@ class PodLogs:
             shutil.copyfile(path, target)
 
 
-def evidence(cluster: Cluster, folder: Path) -> None:
+def evidence(cluster: Contender, folder: Path) -> None:
     """The resources, the Lease, events, and logs of now, beside the history that is in the folder already."""
     try:
         dump(cluster.kubectl, [cluster.namespace, NAMESPACE], folder)

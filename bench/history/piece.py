@@ -18,7 +18,7 @@ from bench.history.faults import FAULTS, Undo
 from bench.history.keep import PodLogs, evidence
 from bench.history.load import Load, final, outage
 from bench.history.ops import SECOND, Op, Verdict
-from bench.history.scene import Scene, lease_state, replicas
+from bench.history.scene import Scene, replicas
 from bench.history.schedule import Round
 from bench.history.session import boottime
 from dev.cluster import Nodes
@@ -248,7 +248,7 @@ class Piece:
 
     def _epoch(self) -> int:
         try:
-            found = lease_state(self.cluster.kubectl, self.cluster.namespace, self.cluster.name)
+            found = self.cluster.lease_state()
         except KubectlError:
             return 0
         return int(found.get("epoch", 0))
@@ -275,7 +275,7 @@ def whole(cluster: Cluster, *, settled: Callable[[], bool] = lambda: True, timeo
         good = found is not None and holds(found, "Ready") and settled()
         if good and found is not None:
             wanted = found["spec"]["instances"]
-            state = lease_state(cluster.kubectl, cluster.namespace, cluster.name)
+            state = cluster.lease_state()
             good = found["status"].get("readyInstances") == wanted and len(state.get("voters", ())) == wanted - 1
         seen = seen + 1 if good else 0
         return seen > 1 or None

@@ -6,7 +6,6 @@ Looked at before a blow, so that the blow itself needs no API server and falls a
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import signal
@@ -15,18 +14,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from bench.contender import Contender
 from bench.fulldisk import BALLAST
 from bench.history import clock
 from bench.history.hang import thaw
-from bench.processes import Process, pod_processes, servers
+from bench.processes import Process, first_process, pod_processes, servers
 from dev.cluster import Nodes
 from dev.host import DevError
 from dev.install import NAMESPACE, OPERATOR
 from dev.kubebox import cluster as lifecycle
+from dev.kubebox import slow_api, slowness
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 
-STATE = "matriarch.dev/state"
 FILL = "fault-fill"  # on a volume, beside what the instance keeps there
 Pick = Callable[[list[Process]], list[Process]]
 _BACKEND = re.compile(r"postgres: \S+: (?!walsender)\S+ \S+ [0-9a-f.:]+\(\d+\)")
@@ -73,6 +73,27 @@ class Place:
     def processes(self) -> list[Process]:
         return processes(self.uid)
 
+    def first_pid(self) -> int:
+        """Return the host's ID of the container's PID 1."""
+        if (pid := first_process(self.processes())) is None:
+            raise DevError(f"{self.instance} has no running container on this machine")
+        return pid
+
+    def mount(self) -> Path:
+        if self.volume is None:
+            raise DevError(f"the volume of {self.instance} is not on this machine")
+        return self.volume
+
+
+def locate(cluster: Contender, instance: str) -> Place:
+    """Find an instance's Pod, node and data volume."""
+    pod = cluster.pod(instance)
+    claims = [v["persistentVolumeClaim"]["claimName"] for v in pod["spec"]["volumes"] if "persistentVolumeClaim" in v]
+    name = cluster.kubectl.need("persistentvolumeclaim", claims[0], cluster.namespace)["spec"].get("volumeName")
+    volume = cluster.kubectl.get("persistentvolume", name) if name else None
+    path = (volume or {}).get("spec", {}).get("local", {}).get("path")
+    return Place(instance, pod["metadata"]["uid"], pod["spec"]["nodeName"], Path(path) if path else None)
+
 
 @dataclass(frozen=True, slots=True)
 class Scene:
@@ -87,30 +108,14 @@ class Scene:
     @classmethod
     def look(cls, cluster: Cluster, nodes: Nodes) -> Scene:
         """The primary is whom the Lease names: the status may lag. Raises DevError while a pod is missing."""
-        kubectl, namespace = cluster.kubectl, cluster.namespace
-        primary = holder(lease_state(kubectl, namespace, cluster.name))
-        status = cluster.status()
-        volumes = {v["metadata"]["name"]: v for v in kubectl.list("persistentvolume")}
-        places = {}
-        for name in (s["name"] for s in status["instanceStatuses"]):
-            pod = cluster.pod(name)
-            claim = kubectl.need("persistentvolumeclaim", name, namespace)
-            volume = volumes.get(claim["spec"].get("volumeName"), {})
-            path = volume.get("spec", {}).get("local", {}).get("path")
-            places[name] = Place(name, pod["metadata"]["uid"], pod["spec"]["nodeName"], Path(path) if path else None)
-        operators = tuple(p["metadata"]["uid"] for p in kubectl.list("pod", NAMESPACE, OPERATOR))
+        primary = holder(cluster.lease_state())
+        places = {name: locate(cluster, name) for name in cluster.instances()}
+        operators = tuple(p["metadata"]["uid"] for p in cluster.kubectl.list("pod", NAMESPACE, OPERATOR))
         return cls(cluster, nodes, primary, places, operators)
 
     def named(self, role: str) -> list[Place]:
         """The instances of a role, by name."""
         return [p for name, p in sorted(self.places.items()) if (name == self.primary) == (role == "primary")]
-
-
-def lease_state(kubectl: Kubectl, namespace: str, name: str) -> dict[str, Any]:
-    """What the Lease says of leadership; {} where there is none."""
-    lease = kubectl.get("lease", name, namespace) or {}
-    found: dict[str, Any] = json.loads(lease.get("metadata", {}).get("annotations", {}).get(STATE, "{}"))
-    return found
 
 
 def holder(state: dict[str, Any]) -> str:
@@ -126,7 +131,7 @@ def replicas(cluster: Cluster) -> str:
 
 def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
     """Whatever an interrupted run left behind: the API server, nodes, cables, stopped processes, the store, volumes,
-    clocks.
+    clocks, slowness.
 
     Raises DevError when the local Kubernetes cannot be brought back.
     """
@@ -134,6 +139,8 @@ def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
     for node in nodes.cluster.nodes:
         nodes.start_node(node.name)
         nodes.heal(node.name)
+    slow_api.reset(nodes.cluster)
+    slowness.reset(nodes.cluster)
     clock.right(nodes.cluster.run)
     if (nodes.cluster.folder / "s3").is_dir():
         nodes.s3().thaw()

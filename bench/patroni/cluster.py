@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -63,6 +63,10 @@ class Patroni:
     def instances(self) -> Sequence[str]:
         return [f"{NAME}-{number}" for number in range(3)]
 
+    def epoch(self) -> int:
+        """Return the primary's timeline."""
+        return int(self.database().value("SELECT pg_walfile_name(pg_current_wal_lsn())")[:8], 16)
+
     def pod(self, instance: str) -> Object:
         return self.kubectl.need("pod", instance, self.namespace)
 
@@ -73,7 +77,7 @@ class Patroni:
         uri = self.kubectl.secret(NAME, self.namespace)["uri"]
         return Database(uri, self.kubectl.resolve(uri))
 
-    def create(self, image: str, settings: Settings, size: str) -> None:
+    def create(self, image: str, settings: Settings, size: str, limits: Mapping[str, str]) -> None:
         """A new cluster with these settings; one that is there goes first, with its volumes."""
         self.remove()
         own_namespace(self.kubectl, self.namespace)
@@ -86,6 +90,7 @@ class Patroni:
             passwords=passwords,
             requests=small["resources"]["requests"],
             size=size,
+            limits=limits,
         )
         self.kubectl.apply(*made, namespace=self.namespace)
 

@@ -132,7 +132,7 @@ def _environment() -> list[Object]:
     ]
 
 
-def _container(image: str, requests: Mapping[str, str]) -> Object:
+def _container(image: str, resources: Object) -> Object:
     probe = {"httpGet": {"path": "/readiness", "port": 8008}, "periodSeconds": 1, "timeoutSeconds": 2}
     return {
         "name": "postgres",
@@ -141,7 +141,7 @@ def _container(image: str, requests: Mapping[str, str]) -> Object:
         "env": _environment(),
         "ports": [{"containerPort": 5432}, {"containerPort": 8008}],
         "readinessProbe": {**probe, "failureThreshold": 3},
-        "resources": {"requests": dict(requests)},
+        "resources": resources,
         "volumeMounts": [
             {"name": "data", "mountPath": VOLUME},
             {"name": "config", "mountPath": "/etc/patroni"},
@@ -151,7 +151,7 @@ def _container(image: str, requests: Mapping[str, str]) -> Object:
     }
 
 
-def _stateful_set(image: str, requests: Mapping[str, str], size: str, settings: Settings) -> Object:
+def _stateful_set(image: str, resources: Object, size: str, settings: Settings) -> Object:
     apart = {"labelSelector": {"matchLabels": LABELS}, "topologyKey": "kubernetes.io/hostname"}
     pod = {
         "serviceAccountName": NAME,
@@ -165,7 +165,7 @@ def _stateful_set(image: str, requests: Mapping[str, str], size: str, settings: 
             "fsGroupChangePolicy": "OnRootMismatch",
         },
         "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
-        "containers": [_container(image, requests)],
+        "containers": [_container(image, resources)],
         "volumes": [
             {"name": "config", "configMap": {"name": f"{NAME}-files"}},
             {"name": "run", "emptyDir": {"medium": "Memory"}},
@@ -217,6 +217,7 @@ def objects(
     passwords: Mapping[str, str],
     requests: Mapping[str, str],
     size: str,
+    limits: Mapping[str, str] | None = None,
 ) -> list[Object]:
     """Everything for one cluster. `passwords` for `superuser`, `replication` and `password` (the application's)."""
     uri = f"postgresql://{USER}:{passwords['password']}@{NAME}.{namespace}.svc:5432/{DATABASE}"
@@ -235,5 +236,5 @@ def objects(
             {"apiVersion": "v1", "kind": "Service", "metadata": _meta(f"{NAME}-{part}"), "spec": {"clusterIP": "None"}}
             for part in ("config", "sync", "failover")
         ),
-        _stateful_set(image, requests, size, settings),
+        _stateful_set(image, {"requests": dict(requests), "limits": dict(limits or {})}, size, settings),
     ]

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from dev import programs
 from dev.host import CACHE, PROJECT, DevError, lock, need_linux_root, need_tools, say, unmount_below
-from dev.kubebox import controlplane, dns, names, network, node, nodeimages, provisioner, seed, volumes
+from dev.kubebox import controlplane, dns, names, network, node, nodeimages, provisioner, seed, slowness, volumes
 from dev.kubebox.api import Api, ApiError
 from dev.kubebox.names import Cluster
 from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill
@@ -259,6 +259,7 @@ def _down(cluster: Cluster) -> None:
     recorded = [pid for o in owners for pid in map(o.pid, o.names()) if pid is not None]
     kill(recorded, signal.SIGKILL)
     gone(recorded, 10)
+    slowness.reset(cluster)  # a write limit would stay on the loop device
     for one in cluster.nodes:
         node.kill_all(one)
     left = in_namespace_or_cgroup(Path("/run/netns") / cluster.gateway_netns, cluster.cgroup)

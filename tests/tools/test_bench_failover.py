@@ -43,7 +43,7 @@ def test_which_faults(given: list[str] | None, expected: list[str]) -> None:
 def test_every_fault_that_a_release_is_measured_by_is_there() -> None:
     asked = (
         "postmaster-kill backend-kill agent-kill pid1-kill postmaster-freeze pod-delete pod-delete-now node-cut"
-        " node-cut-one-way api-down disk-full switchover"
+        " node-cut-one-way api-down disk-full disk-freeze switchover"
     )
     assert set(REQUIRED) == set(asked.split())
     assert set(REQUIRED) <= set(FAULTS)
