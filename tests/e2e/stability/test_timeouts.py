@@ -102,5 +102,6 @@ def test_an_idle_instance_logs_few_connections(orders, kubectl):
             log = kubectl.run("logs", instance, "-n", orders.namespace, "--since=60s")
             print(instance, len(log.splitlines()), "lines")
             assert 0 < len(log.splitlines()) <= 52, log
+            assert "FATAL" not in log
     finally:
         orders.patch({"parameters": {"log_connections": None, "log_disconnections": None}})

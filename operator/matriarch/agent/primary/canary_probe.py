@@ -14,7 +14,7 @@ from matriarch.decide.ha.canary import LOGIN_INTERVAL, CanaryPoll, Wait, waiting
 
 
 class CanaryProbe:
-    """Commit on a kept session, and regularly replace it by a new one. No call waits for PostgreSQL or its volume.
+    """Commit on a kept session, and regularly on a new one too. No call waits for PostgreSQL or its volume.
 
     `device` is the number of the volume's block device.
     """
@@ -35,7 +35,8 @@ class CanaryProbe:
         """Collect the results, and start the next attempts."""
         pid = self._server.postmaster()
         postmaster = processes.read_process(pid) if pid is not None else None
-        committed = self._collect_kept() | self._collect_new()
+        committed = self._collect_kept()
+        committed |= self._collect_new(replace_kept=not committed)
         logged_in = not self._login_failed if self._new is None else self._new.pid is not None
         writes = None if committed and logged_in else self._read_disk_writes()
         poll = CanaryPoll(
@@ -72,12 +73,12 @@ class CanaryProbe:
             self._kept = None
         return succeeded
 
-    def _collect_new(self) -> bool:
+    def _collect_new(self, *, replace_kept: bool) -> bool:
         if self._new is None or (succeeded := self._new.outcome()) is None:
             return False
         session, self._new = self._new, None
         self._login_failed = not succeeded and session.pid is None
-        if not succeeded or session.pid is None:
+        if not succeeded or session.pid is None or not replace_kept:
             session.close()
             return succeeded and self._kept is None  # a server without a free connection cannot be tested any further
         self.close()

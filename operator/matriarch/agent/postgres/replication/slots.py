@@ -16,6 +16,7 @@ import asyncpg
 from matriarch.agent.postgres.facts import Slot, WalSender
 from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.agent.postgres.status import StatusQueries
+from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster.wal_retention import SiteSlot, SlotChanges
 from matriarch.postgres.conninfo import SITE_SLOT_PREFIX, SLOT_PREFIX, STREAM_ROLE, slot_name
 
@@ -28,12 +29,6 @@ SELECT slot_name AS name, active, (restart_lsn - '0/0')::bigint AS restart, wal_
  WHERE slot_type = 'physical' AND NOT temporary AND starts_with(slot_name, $1)
 """
 
-# Never advance past what this server has replayed or flushed, because it could not serve later WAL.
-_ADVANCE = """
-SELECT pg_replication_slot_advance($1, least('0/0'::pg_lsn + $2::bigint::numeric,
-    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END))
-"""
-
 _SITE_SLOTS = """
 SELECT slot_name AS name, wal_status IS NOT DISTINCT FROM 'lost' AS lost,
        greatest(0, extract(epoch FROM now() - coalesce(inactive_since, pg_postmaster_start_time())))::float AS idle
@@ -41,12 +36,13 @@ SELECT slot_name AS name, wal_status IS NOT DISTINCT FROM 'lost' AS lost,
  WHERE slot_type = 'physical' AND NOT active AND starts_with(slot_name, $1)
 """
 
+# Never advance past what this server has replayed or flushed, because it could not serve later WAL.
 # This runs even if the slot stays where it is, because it also resets `inactive_since`.
-_ADVANCE_SITE = """
+_ADVANCE = """
 SELECT pg_replication_slot_advance(slot_name, greatest(restart_lsn, least('0/0'::pg_lsn + $2::bigint::numeric, served)))
   FROM pg_replication_slots, (SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
                                           ELSE pg_current_wal_flush_lsn() END AS served) AS here
- WHERE slot_name = $1 AND restart_lsn <= served
+ WHERE slot_name = $1 AND NOT active AND restart_lsn <= served
 """
 
 # A recreated slot retains WAL only from the last checkpoint, so drop the slot only if its member has got that far.
@@ -83,6 +79,11 @@ class PhysicalSlots:
         """
         slots = await self.member_slots(timeout=timeout)
         present = {slot.name: slot for slot in slots if not slot.name.startswith(SITE_SLOT_PREFIX)}
+        for name, slot in present.items():
+            lsn = wanted.get(name)
+            if lsn is not None and not (slot.active or slot.lost or slot.stale) and (slot.restart_lsn or lsn) < lsn:
+                with suppress(Unavailable):  # the member may have acquired or advanced the slot in the meantime
+                    await self._handle.sessions.fetch("advance a slot", _ADVANCE, name, lsn, timeout=timeout)
         if present.keys() >= wanted.keys() and all(_is_settled(slot, wanted) for slot in present.values()):
             return  # the common case, which avoids the cost of a new session
         recreated: set[str] = set()
@@ -94,15 +95,11 @@ class PhysicalSlots:
                 elif not slot.active and slot.retains_rows and (lsn := wanted[name]) is not None:
                     with suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
                         recreated.update(name for _ in await session.fetch(_DROP_BEFORE, name, lsn))
-            for name, lsn in wanted.items():
+            for name in wanted:
                 known = present.get(name)
                 if known is None or name in recreated or ((known.lost or known.stale) and not known.active):
                     with suppress(asyncpg.DuplicateObjectError):
                         await session.fetch("SELECT pg_create_physical_replication_slot($1, true)", name)
-                elif lsn is not None and not known.active and (known.restart_lsn or lsn) < lsn:
-                    # The member may have acquired the slot or advanced it further in the meantime.
-                    with suppress(asyncpg.ObjectInUseError, asyncpg.PostgresError):
-                        await session.fetch(_ADVANCE, name, lsn)
 
     async def site_slots(self, *, timeout: float = 2.0) -> list[SiteSlot]:
         """Return the slots that keep WAL for replica clusters."""
@@ -118,7 +115,7 @@ class PhysicalSlots:
                 for name in changes.create:
                     await session.fetch("SELECT pg_create_physical_replication_slot($1, true)", name)
         for name, lsn in changes.advance.items():  # this writes nothing to disk, so the shared session can do it
-            await self._handle.sessions.fetch("advance a slot", _ADVANCE_SITE, name, lsn, timeout=2.0)
+            await self._handle.sessions.fetch("advance a slot", _ADVANCE, name, lsn, timeout=2.0)
 
     async def terminate_foreign_walsenders(
         self, allowed: Mapping[str, str], *, timeout: float = 2.0
@@ -170,10 +167,9 @@ def _own_slot(sender: WalSender) -> bool:
 
 
 def _is_settled(slot: Slot, wanted: Mapping[str, int | None]) -> bool:
-    """Return whether `ensure_slots` can leave this existing slot as it is."""
+    """Return whether `ensure_slots` need not drop this existing slot."""
     if slot.active:
         return True
     if slot.name not in wanted or slot.lost or slot.stale:
         return False
-    lsn = wanted[slot.name]
-    return lsn is None or not (slot.retains_rows or (slot.restart_lsn or lsn) < lsn)
+    return wanted[slot.name] is None or not slot.retains_rows
