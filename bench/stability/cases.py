@@ -34,7 +34,7 @@ def _saturate_cpu(trial: Trial, statement: str, *options: str) -> None:
     throttled = slowness.throttled_seconds(pid) - before
     trial.result.check(
         f"{report.transactions} transactions; the primary was at its CPU limit for {throttled:.0f} s",
-        ok=report.transactions > 0 and throttled >= trial.seconds / 2,
+        ok=report.transactions > 0 and throttled >= trial.seconds / 3,
     )
 
 
@@ -54,7 +54,7 @@ def _kill_under_load(trial: Trial) -> None:
     def kill() -> None:
         throttled = slowness.throttled_seconds(pid) - before
         send(postmaster(trial.primary.processes()), signal.SIGKILL)
-        trial.result.check(f"killed after {throttled:.0f} s at the CPU limit", ok=throttled >= delay / 2)
+        trial.result.check(f"killed after {throttled:.0f} s at the CPU limit", ok=throttled >= delay / 3)
 
     timer = threading.Timer(delay, kill)
     timer.start()
@@ -130,8 +130,8 @@ CASES: Mapping[str, Case] = {
     case.name: case
     for case in (
         Case("cpu-250m", "80 CPU-bound clients", _cpu_load, 40, cpu_limit="250m"),
+        Case("connection-storm", "40 clients reconnect for every statement", _connection_storm, 25, cpu_limit="250m"),
         Case("cpu-500m", "80 CPU-bound clients", _cpu_load, 40),
-        Case("connection-storm", "40 clients reconnect for every statement", _connection_storm, 25),
         Case("primary-stall", "the primary's volume is frozen", lambda trial: _stall(trial, [trial.primary]), 10),
         Case("replica-stall", "both replicas' volumes are frozen", lambda trial: _stall(trial, trial.replicas), 10),
         Case("bulk-load", "400 MB and an index, on volumes that write 25 MB/s and a busy machine", _bulk_load, 40),

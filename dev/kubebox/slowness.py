@@ -74,11 +74,11 @@ def cpu_starved(cluster: Cluster, pid: int, millicores: int) -> Iterator[None]:
 def throttled_seconds(pid: int) -> float:
     """Return the total length of the periods in which the container of `pid` was stopped by a CPU limit."""
     container = _cgroup_of(pid, "cpu")
-    # The Pod has a limit too, and the kernel may count a period for either.
+    # The Pod has a limit too, and the kernel may count a period for either or both, so this is a lower bound.
     stats = [
         dict(map(str.split, (group / "cpu.stat").read_text().splitlines())) for group in (container, container.parent)
     ]
-    return sum(int(stat["nr_throttled"]) for stat in stats) * PERIOD_MICROSECONDS / 1e6
+    return max(int(stat["nr_throttled"]) for stat in stats) * PERIOD_MICROSECONDS / 1e6
 
 
 def _limit_writes(cluster: Cluster, volume: Path, bytes_per_second: int | None) -> None:
