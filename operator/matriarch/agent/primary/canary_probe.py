@@ -94,7 +94,8 @@ class CanaryProbe:
             own = [child for child in children if child.pid == session.pid]
         else:  # the backend, if it exists yet, is one of those forked since the attempt began
             began = self._login_at * os.sysconf("SC_CLK_TCK") // SECOND
-            own = [postmaster, *(child for child in children if child.started >= began)]
+            own = [child for child in children if child.started >= began]
+            own += [postmaster] if postmaster.state == "R" else []
         return waiting_for(
             postmaster=postmaster.state, own="".join(p.state for p in own), others="".join(p.state for p in children)
         )

@@ -22,6 +22,8 @@ SLOW_POLLS, RECENT_POLLS = 6, 60
 QUIET_SECONDS = 15 * 60
 """After this long without a stall, the timeout returns to its configured value."""
 MAX_DOUBLINGS = 4
+LONG_RUN_QUEUE = 8
+"""With this many runnable processes, a lock is assumed to be held by one that waits for a CPU."""
 
 CLOSED_GATE_DELAY = 2_000_000_000
 """Nanoseconds after a start or promotion before the canary probes a primary that does not admit clients yet.
@@ -47,11 +49,15 @@ def waiting_for(*, postmaster: str, own: str, others: str) -> Wait:
     """Classify an unanswered attempt by process states, one letter each as in /proc/PID/stat.
 
     `own` has the states of the processes that serve the attempt. These may be asleep on a lock whose holder, one of
-    the `others`, waits for the disk. Other processes that merely run prove nothing: reads continue on a hung volume.
+    the `others`, waits for the disk or a CPU. The disk takes precedence, because reads continue on a hung volume.
     """
     if "R" in own:
         return "cpu"
-    return "disk" if postmaster in ("R", "S") and "D" in own + others else "other"
+    if postmaster not in ("R", "S") or "t" in others.lower():
+        return "other"
+    if "D" in others:
+        return "disk"
+    return "cpu" if own and others.count("R") >= LONG_RUN_QUEUE else "other"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -63,7 +63,10 @@ def primary(monkeypatch):
         ("R", "D", "RRD", "disk"),
         ("S", "S", "SSD", "disk"),
         ("S", "S", "SRR", "other"),
-        ("T", "T", "SRD", "other"),
+        ("S", "S", "R" * 80, "cpu"),
+        ("S", "S", "R" * 80 + "T", "other"),
+        ("S", "", "R" * 80, "other"),  # the postmaster has not forked, and does not want a CPU
+        ("T", "", "SRD", "other"),
         ("D", "D", "DDD", "other"),  # a frozen cgroup
     ],
 )
