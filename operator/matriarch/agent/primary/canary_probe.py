@@ -28,6 +28,7 @@ class CanaryProbe:
         self._flushed_lsn = 0
         self._disk_writes: str | None = None
         self._login_failed = False
+        self._is_stuck = False  # the last commit was unanswered for no known reason
         self.out_of_ids = False
         self._start_login(now)
 
@@ -36,7 +37,7 @@ class CanaryProbe:
         pid = self._server.postmaster()
         postmaster = processes.read_process(pid) if pid is not None else None
         committed = self._collect_kept()
-        committed |= self._collect_new(replace_kept=not committed)
+        committed |= self._collect_new(replace_kept=self._kept is None or (self._is_stuck and not committed))
         logged_in = not self._login_failed if self._new is None else self._new.pid is not None
         writes = None if committed and logged_in else self._read_disk_writes()
         poll = CanaryPoll(
@@ -47,7 +48,8 @@ class CanaryProbe:
             disk_wrote=self._disk_writes not in (None, writes),
         )
         self._polled_at, self._flushed_lsn, self._disk_writes = now, max(flushed_lsn, self._flushed_lsn), writes
-        is_suspect = poll.commit == "other" or not logged_in or postmaster is None or postmaster.state not in "RS"
+        self._is_stuck = poll.commit == "other"
+        is_suspect = self._is_stuck or not logged_in or postmaster is None or postmaster.state not in "RS"
         if self._new is None and (is_suspect or self._kept is None or now - self._login_at >= LOGIN_INTERVAL):
             self._start_login(now)
         return poll
@@ -80,7 +82,8 @@ class CanaryProbe:
         self._login_failed = not succeeded and session.pid is None
         if not succeeded or session.pid is None or not replace_kept:
             session.close()
-            return succeeded and self._kept is None  # a server without a free connection cannot be tested any further
+            # A server that has no free connection cannot be tested any further without a kept session.
+            return succeeded and (session.pid is not None or self._kept is None)
         self.close()
         self._kept, self.out_of_ids = session, session.out_of_ids
         session.repeat()
