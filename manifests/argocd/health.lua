@@ -31,6 +31,7 @@ local worth = {
   PrimarySlow = "True",
   VolumePressure = "True",
   InstanceWarnings = "True",
+  InstancesSpread = "False",
   PredecessorFound = "True",
   VolumesExpanded = "False",
   Restoring = "True",

@@ -31,6 +31,8 @@ patches:
       - {op: replace, path: /kind, value: Role}
       - {op: test, path: /rules/0/resources/0, value: storageclasses}
       - {op: remove, path: /rules/0}
+      - {op: test, path: /rules/0/resources/0, value: nodes}
+      - {op: remove, path: /rules/0}
       - {op: add, path: /metadata/namespace, value: matriarch-system}
   - target:
       kind: ClusterRoleBinding

@@ -15,6 +15,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # Optional: shows the current primary even while the operator is down.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, list]
 ---
 # In addition to database-viewer: sees the text and plans of queries, without literal values. List the Secret
 # <cluster>-insights of each cluster. Without resourceNames, this Role would expose every Secret in the namespace.

@@ -20,12 +20,13 @@ from matriarch.kube.client import Object
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
 from tests.apiserver.jobs.test_logical_restore import FILE, restored, source, verified
+from tests.apiserver.web.test_stale_status import write_lease
 from tests.apiserver.web.test_web import Replicas, web
 from tests.dashboard.tab import MARKUP, PAGES, Tab, open_tab
 
 __all__ = ["web"]
 
-KINDS = "databaseclusters,backups,backupschedules,restores,migrations,events"
+KINDS = "databaseclusters,backups,backupschedules,restores,migrations,events,leases"
 
 
 @pytest.fixture
@@ -142,6 +143,16 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
     await expect(tab.button("Switch over")).to_have_count(0)
     await tab.loaded()
     await tab.audit("sqlite")
+
+
+async def test_a_stale_status_shows_the_primary_of_the_lease(world: World, tab: Tab) -> None:
+    await world.cluster()
+    await report_primary(world, "orders-1")
+    await write_lease(world, "orders-3", 14)
+    await open_orders(tab, world)
+    await expect(tab.page.locator(".instance.primary")).to_contain_text("orders-3")
+    await expect(tab.page.locator("main")).to_contain_text("Stale")
+    await expect(tab.card("Topology")).not_to_contain_text("Ready")
 
 
 async def test_signing_in_and_out(world: World, tab: Tab) -> None:

@@ -11,10 +11,14 @@ metadata:
     {{- include "matriarch.labels" . | nindent 4 }}
 rules:
   {{- if not .Values.watchNamespace }}
-  # The security audit checks whether volumes are encrypted. This is the only cluster-scoped permission.
+  # The security audit checks whether volumes are encrypted.
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses]
     verbs: [get]
+  # The InstancesSpread condition compares the nodes' zones. Only these two permissions are cluster-scoped.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list]
   {{- end }}
   # Users write these resources. The operator also creates a schedule's Backups, a Restore's new cluster,
   # and the Backup and Restore of a Migration.

@@ -3,10 +3,14 @@ kind: ClusterRole
 metadata:
   name: matriarch
 rules:
-  # The security audit checks whether volumes are encrypted. This is the only cluster-scoped permission.
+  # The security audit checks whether volumes are encrypted.
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses]
     verbs: [get]
+  # The InstancesSpread condition compares the nodes' zones. Only these two permissions are cluster-scoped.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list]
   # Users write these resources. The operator also creates a schedule's Backups, a Restore's new cluster,
   # and the Backup and Restore of a Migration.
   - apiGroups: [matriarch.dev]

@@ -55,8 +55,8 @@ Unencrypted = Annotated[
 ]
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the operation completes or fails.")]
 Timeout = Annotated[float, typer.Option("--timeout", help="Maximum time to wait, in seconds.")]
-PROMOTION_TIMEOUT = 75.0
-"""Seconds to wait. The operator starts immediately and gives up on a switchover or a silent instance after a minute."""
+PROMOTION_TIMEOUT = 180.0
+"""Seconds to wait. The operator gives up on a switchover after a minute, and a slow API server delays its report."""
 
 
 def wants_json(output: str) -> bool:

@@ -38,6 +38,8 @@ class Env:
     """Health checks have their own queue and need no worker, so that a slow API server cannot delay them."""
     settled: dict[Key, SettledCluster | None] = field(default_factory=dict)
     """An entry for every cluster. It is None while the cluster needs full reconciles instead of health checks."""
+    zones: dict[str, str] = field(default_factory=dict)
+    """The zone of each node. It is empty if there is only one zone, or if the operator may not list Nodes."""
 
     def enqueue(self, kind: str, namespace: str, name: str) -> None:
         """Queue a reconcile of another object, such as the owner of the current one."""

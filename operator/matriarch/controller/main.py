@@ -41,10 +41,11 @@ from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync, run_health_checks, work
 from matriarch.controller.settings import Settings
 from matriarch.controller.watching import watch
+from matriarch.controller.zones import follow_zones
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 from matriarch.kube.kinds import KINDS
-from matriarch.kube.lease import LOCK, Leadership
+from matriarch.kube.lease import LOCK, WATCHES_LABEL, Leadership
 
 _LABELS = {"app.kubernetes.io/name": "matriarch", "app.kubernetes.io/managed-by": "matriarch"}
 
@@ -77,7 +78,7 @@ async def run(
         env.settings.lock_namespace,
         LOCK,
         env.settings.pod_name,
-        labels=_LABELS,
+        labels={**_LABELS, WATCHES_LABEL: env.settings.watch_namespace},
         give_up=give_up,
     )
     health.trouble = lambda: leadership.trouble
@@ -114,6 +115,7 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
             asyncio.create_task(work(env), name="working"),
             asyncio.create_task(run_health_checks(env), name="health checks"),
             asyncio.create_task(resync(env), name="resync"),
+            asyncio.create_task(follow_zones(env), name="zones"),
         ]
         try:
             done, _ = await asyncio.wait({stopping, watching, *working}, return_when=asyncio.FIRST_COMPLETED)

@@ -13,6 +13,8 @@ import asyncio
 import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Any, Self
 
@@ -58,6 +60,7 @@ class Kube:
         self._unavailable_at = 0
         self._cut_at = 0  # when a watch was first dropped since the last successful response
         self._answered_at = 0
+        self._date = ""  # the Date header of the last successful response
 
     @classmethod
     def connect(
@@ -93,6 +96,14 @@ class Kube:
     def is_unavailable(self) -> bool:
         """Whether the API server is unreachable: no call has succeeded since the last one that got no response."""
         return self.unavailable_at > self._answered_at
+
+    @property
+    def server_time(self) -> datetime:
+        """The API server's time at its last response. Unlike a laptop's clock, it can be compared with a Lease."""
+        try:
+            return parsedate_to_datetime(self._date).astimezone(UTC)
+        except ValueError:
+            return datetime.now(UTC)
 
     @property
     def impersonates(self) -> bool:
@@ -400,7 +411,7 @@ class Kube:
                 self._answered_at = time.clock_gettime_ns(_CLOCK)
                 if self._answered_at - self._cut_at > _SOON:
                     self._unavailable_at = self.unavailable_at
-                self._cut_at = 0
+                self._cut_at, self._date = 0, answer.headers.get("Date", "")
                 return answer
             async with answer:
                 problem = from_answer(answer.status, await answer.read(), doing=f"{method} {path}")

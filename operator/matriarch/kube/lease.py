@@ -31,6 +31,7 @@ log = logging.getLogger(__name__)
 
 EXIT_CODE = 75  # EX_TEMPFAIL: the process should be restarted
 LOCK = "matriarch-controller"
+WATCHES_LABEL = "matriarch.dev/watches"  # on that Lease: the controller's only namespace, or empty for all
 DURATION = 45.0  # seconds; a failover does not depend on the controller, so this favours a slow API server
 _RENEWALS_PER_DURATION = 15
 _RELEASE_TIMEOUT = 20.0  # seconds for up to three requests, within the Pod's grace period

@@ -10,8 +10,8 @@ from matriarch.web import models
 from matriarch.web.responses import NEEDED
 
 CHECKS: Mapping[Literal["database", "replication", "backups", "storage"], tuple[str, ...]] = {
-    "database": ("Available", "Ready", "PoolerAvailable", "PrimarySlow"),
-    "replication": ("ReplicasHealthy", "SyncDegraded", "FollowsSource"),
+    "database": ("StatusCurrent", "Available", "Ready", "PoolerAvailable", "PrimarySlow"),
+    "replication": ("StatusCurrent", "ReplicasHealthy", "SyncDegraded", "FollowsSource"),
     "backups": (*NEEDED, "Shipping"),
     "storage": ("VolumePressure",),
 }
@@ -31,7 +31,7 @@ def assess(conditions: Sequence[models.Condition]) -> tuple[Literal["healthy", "
     if available is None:
         return "unavailable", next(iter(problems(conditions, ["Ready"])), "The operator has not reported a state yet.")
     if available["problem"]:
-        return "unavailable", available["message"] or available["reason"]
+        return "unavailable", " ".join(problems(conditions, ["StatusCurrent", "Available"]))
     if found := problems(conditions, [kind for types in CHECKS.values() for kind in types]):
         return "degraded", found[0]
     return "healthy", by_type.get("Ready", available)["message"] or ""

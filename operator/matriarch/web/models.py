@@ -163,7 +163,9 @@ class ClusterSummary(TypedDict):
         Literal["healthy", "degraded", "unavailable"],
         "`degraded` serves clients but has a problem. `unavailable` has no ready primary.",
     ]
-    phase: str
+    phase: Annotated[
+        str, "With `StatusStale`, the primary comes from the Lease, and all readiness is as last reported."
+    ]
     message: Annotated[str, "The most important problem, or else the state."]
     primary: str | None
     instances: Annotated[int, "The desired number of instances."]
@@ -190,7 +192,9 @@ class Node(TypedDict):
     name: str
     nodeId: Annotated[str | None, "`master-1`, or `slave-N` for the Nth replica by name. It changes with the roles."]
     role: Annotated[str, "`primary`, `replica` or `none`."]
-    state: Annotated[str, "Such as `running`, `starting`, `cloning`, `rewinding`, `fenced` or `unreachable`."]
+    state: Annotated[
+        str, "Such as `running`, `starting`, `cloning`, `rewinding`, `fenced` or `unreachable`. `unknown` if stale."
+    ]
     ready: bool
     upstream: Annotated[str | None, "The instance that it streams from."]
     voter: Annotated[bool, "Whether it counts toward the quorum and can be elected."]

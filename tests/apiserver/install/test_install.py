@@ -340,7 +340,7 @@ def test_no_right_is_a_wildcard_or_reaches_beyond_the_namespaces(rights: set[tup
     assert not [right for right in rights if "*" in right]
     namespaced = {(k.group, k.plural) for k in KINDS.values() if k.namespaced}
     beyond = {right for right in rights if (right[0], right[1].split("/")[0]) not in namespaced}
-    assert beyond == {("storage.k8s.io", "storageclasses", "get")}  # for the security audit
+    assert beyond == {("storage.k8s.io", "storageclasses", "get"), ("", "nodes", "list")}
 
 
 # Calls whose kind does not stand there as a word.
@@ -391,7 +391,7 @@ def test_the_real_authorizer_agrees(kubectl: Kubectl, installed: Path) -> None:
     kubectl.run("auth", "can-i", "create", "pods", "-n", "any", who)
     kubectl.run("auth", "can-i", "patch", "databaseclusters.matriarch.dev/x", "--subresource=status", "-n", "any", who)
     beyond = (
-        ["get", "nodes"],
+        ["patch", "nodes"],
         ["create", "clusterroles"],
         ["create", "pods", "--subresource=exec", "-n", "any"],
         ["list", "namespaces"],

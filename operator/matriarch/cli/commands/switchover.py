@@ -13,6 +13,7 @@ from matriarch.cli.terminal import note, printable, show, show_json
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.current_status import with_current_status
 from matriarch.resources.names import SWITCHOVER, TAKEOVER
 
 POLL_SECONDS = 0.5  # seconds
@@ -26,7 +27,7 @@ def switchover(name: str, to: str | None, namespace: str | None, *, timeout: flo
     """Request a switchover to `to`, or to the best replica, and wait for the result."""
 
     async def work(kube: Kube, here: str) -> Object:
-        obj = await cluster.get_replicated_cluster(kube, here, name)
+        obj = await with_current_status(kube, await cluster.get_replicated_cluster(kube, here, name))
         target = to or best_replica(obj)
         if (problem := check_target(obj, target)) is not None:
             raise problem

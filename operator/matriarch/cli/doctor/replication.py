@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from matriarch.cli.doctor.check import Check, Problem, Result, listed, or_pass
 from matriarch.common.progress import duration, size
+from matriarch.decide.cluster import stale_status
 
 MAX_LAG_BYTES = 256 << 20
 MAX_LAG_SECONDS = 60.0
@@ -45,6 +46,7 @@ _CONDITIONS: Mapping[str, tuple[str, Result, str]] = {
     "Available": ("nodes", "fail", "Read the primary's log."),
     "Stalled": ("nodes", "fail", "This needs manual intervention, as the message describes."),
     "ReplicasHealthy": ("nodes", "fail", "Read the replica's log."),
+    "InstancesSpread": ("nodes", "warn", "Spread the instances, one replica at a time."),
     "VolumePressure": ("nodes", "warn", "Grow the volume."),
     "VolumesExpanded": ("nodes", "warn", "If this lasts, read the PVC's events. Some volumes grow only on a restart."),
 }
@@ -73,6 +75,8 @@ def check_replication(facts: ReplicationFacts) -> list[Check]:
         "nodes": f"Healthy: {listed(node.name for node in facts.nodes)}." if facts.nodes else None,
     }
     skipped = "There is no replica." if facts.nodes else "No node has reported its state."
+    if stale_status.CONDITION in facts.conditions:
+        passed, skipped = dict.fromkeys(passed), "The status is stale."
     checks = []
     for name, detail in passed.items():
         own = [check for check in found if check.name == name]

@@ -20,8 +20,10 @@ from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, 
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
+from matriarch.decide.cluster import stale_status
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.current_status import list_leases, with_current_status
 from matriarch.kube.errors import Conflict, Forbidden, NotFound
 from matriarch.repository import records
 from matriarch.resources.members import members, total_instances
@@ -74,6 +76,11 @@ async def get_cluster(kube: Kube, namespace: str, name: str) -> Object:
     return found
 
 
+async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
+    """Like `get_cluster`, but take the primary from the Lease and mark a stale status."""
+    return await with_current_status(kube, await get_cluster(kube, namespace, name))
+
+
 async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Object:
     """Like `get_cluster`, but refuse a cluster without replicas of its own."""
     found = await get_cluster(kube, namespace, name)
@@ -85,7 +92,9 @@ async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Objec
 
 
 def _readiness_label(obj: Object) -> str:
-    """Return READY or HIBERNATED, or STALLED or NOT READY with the reason."""
+    """Return READY or HIBERNATED, or STALE, STALLED or NOT READY with the reason."""
+    if stale_status.is_stale(obj):
+        return f"STALE ({condition(obj, stale_status.CONDITION)['reason']})"
     ready = condition(obj, "Ready")
     if is_true(obj, "Stalled"):
         return f"STALLED ({condition(obj, 'Stalled').get('reason', '?')})"
@@ -94,9 +103,17 @@ def _readiness_label(obj: Object) -> str:
     return f"NOT READY ({ready.get('reason', 'Unknown')})"
 
 
+def _ready_count(obj: Object) -> str:
+    ready = "?" if stale_status.is_stale(obj) else obj.get("status", {}).get("readyInstances", 0)
+    return f"{ready}/{total_instances(obj)}"
+
+
 def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool) -> None:
     async def work(kube: Kube, here: str) -> list[Object]:
-        return await kube.list("DatabaseCluster", None if all_namespaces else here)
+        scope = None if all_namespaces else here
+        clusters = await kube.list("DatabaseCluster", scope)
+        leases = await list_leases(kube, scope)
+        return [stale_status.corrected(each, leases) for each in clusters]
 
     found = call(work, namespace)
     if as_json:
@@ -111,7 +128,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
                 obj["metadata"]["name"],
                 _readiness_label(obj),
                 str(status.get("primary") or "-"),
-                f"{status.get('readyInstances', 0)}/{total_instances(obj)}",
+                _ready_count(obj),
                 ago(status.get("backup", {}).get("lastSuccessAt") or "-"),
             )
         )
@@ -120,7 +137,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
 
 def status(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, here: str) -> Object:
-        return await get_cluster(kube, here, name)
+        return await get_current_cluster(kube, here, name)
 
     obj = call(work, namespace)
     if as_json:
@@ -141,17 +158,18 @@ def render_status(obj: Object, now: datetime) -> str:
         engine = f"SQLite {file.get('version', '')}".rstrip()
     lines = [
         f"{meta['name']} ({meta['namespace']})   {engine}   "
-        f"{_readiness_label(obj)}   {state.get('readyInstances', 0)}/{total_instances(obj)}   "
+        f"{_readiness_label(obj)}   {_ready_count(obj)}   "
         + (f"gen {generation} seen" if seen == generation else f"gen {generation}, seen {seen}")
     ]
     leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
-    lines += _member_lines(state.get("topology") or {})
+    stale = stale_status.is_stale(obj)
+    lines += _member_lines(state.get("topology") or {}, stale=stale)
     for each in () if members(obj) else state.get("instanceStatuses") or ():
-        role, ready = each.get("role") or "none", "ready" if each.get("ready") else "not ready"
-        parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, each.get("state") or ""]
+        role, ready = each.get("role") or "none", _ready_label(each, stale=stale)
+        parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, "" if stale else each.get("state") or ""]
         if "sizeBytes" in file:
             parts.append(f"{size(file['sizeBytes'])}, {size(file['freeBytes'])} free")
-        elif role == "primary" and not file:
+        elif role == "primary" and not file and not stale:
             parts.append(f"timeline {each.get('timeline')}")
         elif each.get("lagBytes") is not None:
             lag = f"lag {size(each['lagBytes'])}"
@@ -172,16 +190,21 @@ def render_status(obj: Object, now: datetime) -> str:
         lines.append(f"switchover  to {switchover.get('to')} is running")
     if not is_true(obj, "Ready"):
         lines.append(f"why         {condition(obj, 'Ready').get('message', 'nothing is known yet')}")
-    others = [c for c in state.get("conditions") or () if c["type"] not in ("Ready", "Reconciling", "Stalled")]
+    shown = ("Ready", "Reconciling", "Stalled", stale_status.CONDITION)
+    others = [c for c in state.get("conditions") or () if c["type"] not in shown]
     wrong = [c for c in others if c.get("status") == ("True" if c["type"] in PROBLEM_WHEN_TRUE else "False")]
     lines += [f"warning     {c['type']}: {c.get('message', '')}" for c in wrong]
     return "\n".join(terminal.printable(line).rstrip() for line in lines)
 
 
-def _member_lines(topology: Object) -> list[str]:
+def _ready_label(entry: Object, *, stale: bool) -> str:
+    return "unknown" if stale else "ready" if entry.get("ready") else "not ready"
+
+
+def _member_lines(topology: Object, *, stale: bool) -> list[str]:
     lines = []
     for each in topology.get("members") or ():
-        parts = [f"{each['role']:<11}", each["cluster"], "ready" if each["ready"] else "not ready", each["state"]]
+        parts = [f"{each['role']:<11}", each["cluster"], _ready_label(each, stale=stale), each["state"]]
         parts += [f"{key} {each[key]}" for key in ("primary", "buckets", "conflicts") if key in each]
         lines.append(f"{parts[0]} " + "   ".join(parts[1:]))
     for link in topology.get("links") or ():

@@ -24,6 +24,7 @@ from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable, show
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
+from matriarch.kube.current_status import with_current_status
 from matriarch.postgres.conninfo import pgpass_field
 from matriarch.resources.names import app_secret
 
@@ -111,7 +112,7 @@ def psql(name: str, namespace: str | None, arguments: Sequence[str], *, replica:
         require_server(cluster, replica=replica)
         program = shutil.which("psql")
         if program is None:
-            raise _psql_missing(cluster)
+            raise _psql_missing(await with_current_status(kube, cluster))
         login = await read_login(kube, here, name)
         async with Tunnel(kube, here, name, replica=replica, timeout=timeout).listen(0) as port:
             with tempfile.TemporaryDirectory(prefix="matriarch-psql-") as folder:

@@ -12,13 +12,14 @@ from matriarch.cli.doctor.dependants import check_maintenance, check_protection
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
-from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, is_true
+from matriarch.cli.kubernetes.cluster import call, condition, get_current_cluster, is_true
 from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.monitor import Monitor
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.cluster import stale_status
 from matriarch.decide.migration.facts import Step
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden, NotFound
@@ -34,11 +35,14 @@ _DEPENDANTS = {
 
 def diagnose(name: str, namespace: str | None, areas: Sequence[Area]) -> dict[Area, list[Check]]:
     async def work(kube: PodClient, here: str) -> dict[Area, list[Check]]:
-        cluster = await get_cluster(kube, here, name)
-        return {
+        cluster = await get_current_cluster(kube, here, name)
+        found = {
             area: await _check_area(kube, cluster, area) + await _check_dependants(kube, cluster, area)
             for area in areas
         }
+        if stale := condition(cluster, stale_status.CONDITION):
+            found[areas[0]].insert(0, Check("status", "warn", stale["message"], "Check the operator's Pods and log."))
+        return found
 
     return call(work, namespace, interrupted="nothing was changed")
 
@@ -116,7 +120,7 @@ def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
         )
     return MigrationFacts(
         resource=migration["metadata"]["name"],
-        connection=None if is_true(cluster, "Available") else unavailable,
+        connection=unavailable if condition(cluster, "Available").get("status", "False") == "False" else None,
         files=problem if is_about_files else None,
         run=None if is_about_files else faults.get("Failed"),
         job=status.get("job"),

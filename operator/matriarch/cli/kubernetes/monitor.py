@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import aiohttp
 
 from matriarch.cli.insights_output import with_printable_errors
-from matriarch.cli.kubernetes.cluster import call, get_cluster
+from matriarch.cli.kubernetes.cluster import call, get_current_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -31,21 +31,23 @@ METRICS_TIMEOUT = 15.0  # seconds
 
 def inspect(name: str, namespace: str | None, topic: Topic) -> Inspection:
     async def work(kube: PodClient, here: str) -> Inspection:
-        return await with_printable_errors(Monitor(kube, await get_cluster(kube, here, name)).inspect(topic))
+        return await with_printable_errors(Monitor(kube, await get_current_cluster(kube, here, name)).inspect(topic))
 
     return call(work, namespace, interrupted="nothing was changed")
 
 
 def report(name: str, namespace: str | None) -> Report:
     async def work(kube: PodClient, here: str) -> Report:
-        return await with_printable_errors(Monitor(kube, await get_cluster(kube, here, name)).report_with_query_text())
+        return await with_printable_errors(
+            Monitor(kube, await get_current_cluster(kube, here, name)).report_with_query_text()
+        )
 
     return call(work, namespace, interrupted="nothing was changed")
 
 
 def forecasts(name: str, namespace: str | None) -> Forecasts:
     async def work(kube: PodClient, here: str) -> Forecasts:
-        return await with_printable_errors(Monitor(kube, await get_cluster(kube, here, name)).forecasts())
+        return await with_printable_errors(Monitor(kube, await get_current_cluster(kube, here, name)).forecasts())
 
     return call(work, namespace, interrupted="nothing was changed")
 

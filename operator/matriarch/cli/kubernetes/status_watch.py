@@ -8,7 +8,7 @@ import os
 import sys
 from datetime import UTC, datetime
 
-from matriarch.cli.kubernetes.cluster import call, get_cluster, render_status
+from matriarch.cli.kubernetes.cluster import call, get_current_cluster, render_status
 from matriarch.cli.terminal import note, printable, show
 from matriarch.common.errors import Unavailable
 from matriarch.kube.client import Kube
@@ -31,7 +31,7 @@ async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, 
     began, shown, failing = datetime.now(UTC), None, False
     while True:
         try:
-            cluster, failing = await get_cluster(kube, namespace, name), False
+            cluster, failing = await get_current_cluster(kube, namespace, name), False
         except Unavailable as error:
             if shown is None:
                 raise

@@ -13,8 +13,10 @@ from matriarch.cli.kubernetes.cluster import condition, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.cluster import stale_status
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.kube.client import Object
+from matriarch.kube.current_status import with_current_status
 
 POLL_SECONDS = 1.0
 MANAGER = "matriarch-recover"
@@ -62,7 +64,8 @@ class Context:
     async def wait_for_primary(self, name: str) -> str:
         """Return the instance that accepts writes."""
         async for cluster in self.poll_cluster(name, f"a primary of {name}"):
-            if primary := cluster["status"].get("primary"):
+            staleness = condition(await with_current_status(self.kube, cluster), stale_status.CONDITION)
+            if (primary := cluster["status"].get("primary")) and staleness.get("reason") != stale_status.LEASE_AHEAD:
                 break
         return str(primary)
 

@@ -15,6 +15,7 @@ from matriarch.cli.terminal import note, printable
 from matriarch.common import pki
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.cluster import stale_status
 from matriarch.decide.recover.diagnosis import (
     Backup,
     Cluster,
@@ -28,6 +29,7 @@ from matriarch.decide.recover.diagnosis import (
 from matriarch.decide.replica_cluster.token import authorities
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.current_status import with_current_status
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources import names
@@ -57,6 +59,9 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
     owners = {(claim["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL, "") for claim in claims.values()}
     cluster = None
     if (found := clusters.get(request.cluster)) is not None:
+        staleness = condition(await with_current_status(kube, found), stale_status.CONDITION)
+        if staleness.get("reason") == stale_status.LEASE_AHEAD:
+            note(printable(f"warning: {staleness['message']} The plan rests on it: check that the operator runs."))
         cluster = read_cluster(found)
         instances = [
             await _read_instance(kube, found, name, claims.get(name))

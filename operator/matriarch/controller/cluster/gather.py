@@ -220,6 +220,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         restore_problem=restore_problem,
         restore_name=view.restore_name or view.facts.desired.restore_name,
         closed_for=closed_for,
+        zones=env.zones,
         active_job=await find_active_job(blueprint, env),
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),

@@ -23,6 +23,7 @@ from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
+from matriarch.decide.cluster.placement import spread_condition
 from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
@@ -55,6 +56,7 @@ OWN_CONDITIONS = frozenset(
         "ArchivingWal",
         "Advice",
         "InstanceWarnings",
+        "InstancesSpread",
         "FollowsSource",
         "Shipping",
         "Hibernated",
@@ -195,8 +197,7 @@ def _conditions(facts: ClusterSnapshot, verdict: Verdict, memory: SavedState, no
         stopped = memory.hibernation.state == "Hibernated"
         return [*hibernation_conditions(verdict, stopped=stopped), *filter(None, [possible_loss(facts)])]
     mine = cluster_conditions(facts, verdict, now)
-    if (wal := archive_health.condition(facts)) is not None:
-        mine.append(wal)
+    mine += filter(None, [archive_health.condition(facts), spread_condition(facts)])
     return [*mine, *replica_cluster_status.conditions(facts)] if facts.follows else mine
 
 

@@ -291,6 +291,7 @@ class ClusterSnapshot:
     policy_noted: bool = True  # the Lease records the same deletion policy as the spec
     restarts_held_until: datetime | None = None  # when the closed maintenance window opens, if restarts wait for it
     active_job: str = ""  # if the spec asks for hibernation: a Job that still needs the database
+    zones: Mapping[str, str] = field(default_factory=dict)  # by node, if Kubernetes is known to have several
 
     @property
     def held(self) -> bool:

@@ -177,7 +177,7 @@ class KubernetesBackend:
             if members(selected):
                 name = operations.find_member(selected, node_id)
             for _ in range(PATCH_ATTEMPTS):
-                cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+                cluster = await lookup.get_current_cluster(kube, namespace, name)
                 request = operations.plan(cluster, action, node_id, time.time_ns() // 1_000_000)
                 metadata = {
                     "annotations": {operations.ANNOTATIONS[action]: request.annotation_value},
@@ -222,12 +222,12 @@ class KubernetesBackend:
     async def _read_with_query_text(self, kind: type[WithText], selection: Selection, path: str) -> WithText:
         """Read from the primary's monitor, with query text only if the caller may see it."""
         async with self._client() as kube:
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", *await self._resolve(kube, selection))
-            access = None
+            cluster = await lookup.get_current_cluster(kube, *await self._resolve(kube, selection))
+            access, primary = None, clusters.leader(cluster)
             with suppress(Forbidden):
-                cluster = await lookup.get_owner(kube, cluster, clusters.leader(cluster))
+                cluster = await lookup.get_owner(kube, cluster, primary)
                 access = await query_text_access(kube, cluster)
-        document = await self.monitors.read(kind, cluster, path, access)
+        document = await self.monitors.read(kind, cluster, path, access, primary)
         return document if access else document.without_query_text()
 
     @asynccontextmanager
@@ -249,7 +249,7 @@ class KubernetesBackend:
     async def _get_cluster(self, selection: Selection) -> Object:
         """Read the DatabaseCluster. This takes no slot, so that slow lists never delay the news of a failover."""
         async with self._client() as kube:
-            return await lookup.get_resource(kube, "DatabaseCluster", *await self._resolve(kube, selection))
+            return await lookup.get_current_cluster(kube, *await self._resolve(kube, selection))
 
     def _namespace(self, given: str | None) -> str:
         namespace = given or self.default_namespace

@@ -5,7 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from matriarch.common.errors import Refused
+from matriarch.decide.cluster.stale_status import corrected
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.current_status import list_leases, with_current_status
 from matriarch.kube.errors import Forbidden
 from matriarch.kube.kinds import KINDS
 from matriarch.resources import names
@@ -25,6 +27,11 @@ async def get_resource(kube: Kube, kind: str, namespace: str, name: str) -> Obje
     if found is None:
         raise Refused(f"There is no {kind} {name} in namespace {namespace}.", reason="NotFound")
     return found
+
+
+async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
+    """Return a DatabaseCluster with the primary from its Lease, and with a stale status marked."""
+    return await with_current_status(kube, await get_resource(kube, "DatabaseCluster", namespace, name))
 
 
 async def get_owner(kube: Kube, cluster: Object, instance: str | None) -> Object:
@@ -65,7 +72,10 @@ def only_cluster(candidates: list[str], namespace: str) -> str:
 
 async def list_summaries(kube: Kube, namespace: str | None) -> list[models.ClusterSummary]:
     """Return the clusters of one namespace, or of all if it is None."""
-    found = await kube.list("DatabaseCluster", namespace, keep=lambda each: {"summary": clusters.summary(each)})
+    leases = await list_leases(kube, namespace)
+    found = await kube.list(
+        "DatabaseCluster", namespace, keep=lambda each: {"summary": clusters.summary(corrected(each, leases))}
+    )
     return sorted((each["summary"] for each in found), key=lambda each: (each["namespace"], each["name"]))
 
 
@@ -84,7 +94,8 @@ async def discover_fleet(kube: Kube, default_namespace: str) -> models.Fleet:
     denied: dict[str, Forbidden] = {}
     for namespace in sorted(namespaces):
         try:
-            summaries += await list_summaries(kube, namespace)
+            if await list_names(kube, "DatabaseCluster", namespace):  # most have none, and need no reads of Leases
+                summaries += await list_summaries(kube, namespace)
         except Forbidden as error:
             denied[namespace] = error
     if len(denied) == len(namespaces):

@@ -117,8 +117,8 @@ class Monitors:
             host = pod_host(instance.get("address") or "", allow_loopback=self.allow_loopback)
             if instance["name"] == target and host is not None:
                 return instance["name"], host
-        if chosen:
-            raise _unavailable(chosen, "has no Pod address")
+        if target and target != clusters.leader(cluster):
+            raise _unavailable(target, "has no Pod address")
         name = cluster["metadata"]["name"]
         raise Unavailable(f"{name} has no primary with a Pod address yet: retry when it is ready.", reason="NoPrimary")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -34,11 +35,21 @@ class Kubernetes:
             "instanceStatuses": [instance(1, role="primary"), instance(2, lagBytes=9), instance(3)],
             "switchover": {"to": "orders-1", "state": "done", "message": "Of long ago."},
         }
+        self.server_time = datetime.now(UTC)
 
-    async def get(self, *_: str) -> dict[str, Any]:
+    async def list(self, *_: object, **__: object) -> tuple[()]:
+        return ()
+
+    async def get(self, kind: str, *_: str) -> dict[str, Any] | None:
+        if kind == "Lease":
+            return None
         if self.asked and self.told:
             self.status |= {"handled": {"switchover": self.asked[0]}, "switchover": self.told.pop(0)}
-        return {"metadata": {"name": "orders"}, "spec": {"replication": self.replication}, "status": self.status}
+        return {
+            "metadata": {"name": "orders", "namespace": "prod"},
+            "spec": {"replication": self.replication},
+            "status": self.status,
+        }
 
     async def patch(self, _: str, __: str, ___: str, change: dict[str, Any]) -> None:
         self.asked.append(change["metadata"]["annotations"][SWITCHOVER])

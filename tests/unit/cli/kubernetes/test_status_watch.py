@@ -18,13 +18,13 @@ async def test_changes_are_printed_once_until_the_cluster_is_deleted(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(status_watch, "INTERVAL", 0.001)
-    cluster = {"metadata": {"name": "orders"}, "status": {"primary": "orders-1"}}
+    cluster = {"metadata": {"name": "orders", "namespace": "default"}, "status": {"primary": "orders-1"}}
     api = ApiServer(objects={"databaseclusters": [cluster]})
     async with api.client() as kube:
         watching = asyncio.create_task(status_watch.watch_status(kube, "default", "orders", as_json=True, redraw=False))
         for statuses, primary in (({}, "orders-1"), ({"orders": 503}, "orders-1"), ({}, "orders-2")):
             api.statuses, api.requests, cluster["status"]["primary"] = statuses, [], primary
-            await until(lambda: len(api.requests) > 2)
+            await until(lambda: len(api.requests) > 10)
         api.objects.clear()
         with pytest.raises(Refused):
             await asyncio.wait_for(watching, 20)

@@ -31,7 +31,7 @@ export function topology(summary, { nodes, primary, reportedAt }, names) {
     );
   };
   const roots = nodes.filter((node) => !parentOf(node, nodes, root));
-  const isLagOld = nodes.length > 1 && Date.now() - Date.parse(reportedAt) > 60_000;
+  const isLagOld = summary.phase !== "StatusStale" && nodes.length > 1 && Date.now() - Date.parse(reportedAt) > 60_000;
   return h(
     "div.card-body.topology",
     h(
@@ -51,7 +51,8 @@ function parentOf(node, nodes, root) {
   return ancestor === root && root ? upstreamOf(node) : root;
 }
 
-function edge({ ready, voter, lagSeconds, lagBytes }) {
+function edge({ ready, state, voter, lagSeconds, lagBytes }) {
+  if (state === "unknown") return h("div.edge", h("span", state));
   if (!ready) return h("div.edge.critical", h("span", "not ready"));
   const lag = lagBytes === 0 ? "caught up" : `lag ${lagSeconds ? format.seconds(lagSeconds) : format.bytes(lagBytes)}`;
   return h("div.edge", h("span", lag), h("span", voter ? "voter" : "non-voter"));
@@ -60,11 +61,12 @@ function edge({ ready, voter, lagSeconds, lagBytes }) {
 function instance(node, isPrimary, color) {
   const role = node.role === "replica" ? (isPrimary ? "Designated primary" : "Replica") : isPrimary && "Primary";
   const details = [role, node.kubernetesNode, node.timeline && `timeline\u00a0${node.timeline}`];
-  const state = node.ready ? "Ready" : format.words(node.state === "running" ? "not ready" : node.state);
+  const ready = node.ready && node.state !== "unknown";
+  const state = ready ? "Ready" : format.words(node.state === "running" ? "not ready" : node.state);
   return h(
     "div.instance",
     { class: `${colorClass(color)}${isPrimary ? " primary" : ""}` },
-    h("div.row.spread", h("strong", icon("database"), node.name), badge(node.ready ? "good" : "warning", state)),
+    h("div.row.spread", h("strong", icon("database"), node.name), badge(ready ? "good" : "warning", state)),
     h("p.muted", details.filter(Boolean).join(" · ")),
     !node.ready && node.message && h("p.muted", node.message),
   );

@@ -31,7 +31,11 @@ const COLUMNS = [
   },
   { title: "Engine", class: "nowrap", cell: engineName },
   { title: "Primary", class: "nowrap", cell: (c) => c.primary ?? format.UNKNOWN },
-  { title: "Ready", class: "numeric", cell: (c) => `${c.readyInstances} / ${c.instances}` },
+  {
+    title: "Ready",
+    class: "numeric",
+    cell: (c) => `${c.phase === "StatusStale" ? "?" : c.readyInstances} / ${c.instances}`,
+  },
   { title: "Lag", class: "numeric", cell: (c) => format.seconds(c.maxLagSeconds) },
   { title: "Last backup", class: "numeric", cell: lastBackup },
 ];
