@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 from bench.history.hang import hang
 from bench.history.scene import Place, postmaster, send
@@ -16,6 +17,7 @@ from bench.stability.slow_api import slow_api
 from bench.stability.trial import Case, Trial
 from dev.host import say
 from dev.kubebox import slowness
+from dev.kubectl import wait
 
 CPU_BOUND = "SELECT count(md5(g::text)) FROM generate_series(1, 50000) g"
 VOLUME_MB_PER_SECOND = 25
@@ -49,22 +51,13 @@ def _connection_storm(trial: Trial) -> None:
 
 def _kill_under_load(trial: Trial) -> None:
     pid = trial.primary.first_pid()
-    before, delay = slowness.throttled_seconds(pid), trial.seconds / 2
-
-    def kill() -> None:
-        throttled = slowness.throttled_seconds(pid) - before
+    target = slowness.throttled_seconds(pid) + trial.seconds
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(_cpu_load, replace(trial, seconds=60))  # the kill ends it
+        wait("the CPU limit", lambda: load.done() or slowness.throttled_seconds(pid) >= target, timeout=55)
+        trial.result.check(f"the load ran until the kill: {not load.done()}", ok=not load.done())
         send(postmaster(trial.primary.processes()), signal.SIGKILL)
-        trial.result.check(f"killed after {throttled:.0f} s at the CPU limit", ok=throttled >= delay / 3)
-
-    timer = threading.Timer(delay, kill)
-    timer.start()
-    try:
-        started = time.monotonic()
-        _cpu_load(trial)
-        elapsed = time.monotonic() - started
-    finally:
-        timer.cancel()
-    trial.result.check(f"the load ended after {elapsed:.0f} s", ok=elapsed >= delay)
+        load.result()
     trial.writers.flowing(more=10)
     address = trial.database.value("SELECT host(inet_server_addr())")
     replicas = [trial.cluster.pod(replica.instance)["status"]["podIP"] for replica in trial.replicas]
@@ -138,9 +131,9 @@ CASES: Mapping[str, Case] = {
         Case("slow-api", "API responses take 2 to 6 s while a backup runs", slow_api, 300, needs_operator=True),
         Case(
             "kill-under-load",
-            "the postmaster is killed halfway through the CPU load",
+            "the postmaster is killed during the CPU load",
             _kill_under_load,
-            30,
+            10,
             allowed_epochs=1,
             by_default=False,
             needs_operator=True,
