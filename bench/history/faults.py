@@ -22,6 +22,9 @@ from bench.processes import Process, servers
 from dev.host import DevError, say
 from dev.kubebox import slow_api, slowness
 
+STALL_TIMEOUT = 5  # seconds; below the default, so that freezes of up to 15 s end on either side of it
+SILENCE_TIMEOUTS = (2, 3, 6)  # seconds
+
 Undo = Callable[[], None]
 Strike = Callable[[Scene, Place, random.Random], Undo | None]
 Prepare = Callable[[Scene, Place], bool]
@@ -152,6 +155,20 @@ def _throttle_volume(scene: Scene, place: Place, rng: random.Random) -> Undo:
 
 def _slow_api(scene: Scene, place: Place, rng: random.Random) -> Undo:
     return _begin(slow_api.responses_delayed(scene.nodes.cluster))
+
+
+def _change_silence_timeout(scene: Scene, place: Place, rng: random.Random) -> None:
+    """The new value stays, so that later faults run with it."""
+    failover = (scene.cluster.get() or {})["spec"].get("failover", {})
+    value = rng.choice([f"{n}s" for n in SILENCE_TIMEOUTS if f"{n}s" != failover.get("silenceTimeout", "2s")])
+    say(f"silenceTimeout becomes {value}")
+    scene.cluster.patch({"failover": {"silenceTimeout": value}})
+
+
+def _change_silence_timeout_and_cut(scene: Scene, place: Place, rng: random.Random) -> Undo | None:
+    _change_silence_timeout(scene, place, rng)
+    time.sleep(rng.random() * rng.choice((0.2, 2.0)))  # only some instances may have the new value
+    return _cut("both")(scene, place, rng)
 
 
 def _delete_volume(scene: Scene, place: Place, rng: random.Random) -> None:
@@ -296,7 +313,14 @@ FAULTS: Mapping[str, Fault] = {
             needs_api=True,
         ),
         Fault("disk-full", "the volume is full", _fill, hold=(3.0, 15.0)),
-        Fault("disk-hang", "the volume takes no write", _hang, hold=(0.5, 15.0)),
+        Fault("disk-hang", "the volume stalls for less than stallTimeout", _hang, hold=(0.5, STALL_TIMEOUT - 1.0)),
+        Fault(
+            "disk-hang-long",
+            "the volume stalls for longer than stallTimeout",
+            _hang,
+            hold=(2.0 * STALL_TIMEOUT, 5.0 * STALL_TIMEOUT),
+            apart=("disk-hang", "disk-full"),
+        ),
         Fault("disk-slow", "the volume writes 50 to 1000 kB/s", _throttle_volume, hold=SLOW, apart=("volume-delete",)),
         Fault("cpu-starve", "the container gets 10m to 100m of CPU", _starve_cpu, hold=SLOW, stale_reads=True),
         Fault("api-slow", "API responses to Pods take 2 to 6 s", _slow_api, PRIMARY, hold=(10.0, 30.0)),
@@ -313,6 +337,14 @@ FAULTS: Mapping[str, Fault] = {
             "the primary's node is cut off, and the agent that runs the election is killed in its middle",
             _kill_coordinator,
             PRIMARY,
+            hold=(8.0, 15.0),
+            needs_api=True,
+        ),
+        Fault("silence-change", "silenceTimeout changes", _change_silence_timeout, PRIMARY, needs_api=True),
+        Fault(
+            "silence-change-cut",
+            "silenceTimeout changes, and the node is cut off within 2 s",
+            _change_silence_timeout_and_cut,
             hold=(8.0, 15.0),
             needs_api=True,
         ),

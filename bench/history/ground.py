@@ -9,6 +9,7 @@ from typing import Any
 
 from bench.history import mutants
 from bench.history.archiving import Archive, archives, settings
+from bench.history.faults import STALL_TIMEOUT
 from bench.history.piece import WHOLE, whole
 from bench.history.scene import heal_everything, revive
 from dev import cluster, install
@@ -70,6 +71,7 @@ class Ground:
             self.archive.provide()
         if found is None:
             self.cluster.apply(**self.spec)
+        self.cluster.patch({"failover": {"stallTimeout": f"{STALL_TIMEOUT}s", "silenceTimeout": None}})
         # One that an earlier version made is replaced pod by pod: that is no part of what is tested.
         wait(f"pods of {self.image}", self._of_this_version, timeout=WHOLE, show=self.cluster.describe)
         self.whole()

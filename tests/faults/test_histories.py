@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.history.faults import STALL_TIMEOUT
 from bench.history.ground import Ground
 from bench.history.piece import SECOND, Piece, PieceResult
 from bench.history.report import table
@@ -21,8 +22,10 @@ from tests.e2e.fixtures import Operator
 QUICK = (
     Round((Blow("postmaster-kill", "primary", 0.0, 0.0),)),
     Round((Blow("node-cut", "primary", 0.0, 6.0), Blow("api-stop", "primary", 1.0, 8.0))),
-    Round((Blow("postgres-freeze", "primary", 0.0, 6.0),)),
+    Round((Blow("postgres-freeze", "primary", 0.0, STALL_TIMEOUT + 5.0),)),
     Round((Blow("walreceiver-freeze", "replica", 0.0, 3.0), Blow("pod-delete-now", "primary", 0.5, 0.0))),
+    Round((Blow("cpu-starve", "primary", 0.0, 5.0), Blow("disk-slow", "replica", 0.5, 5.0))),
+    Round((Blow("silence-change-cut", "primary", 0.0, 9.0),)),
 )
 
 

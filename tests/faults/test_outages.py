@@ -44,6 +44,8 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
 @pytest.mark.parametrize("number", [0, 1, 2], ids=["first-node", "second-node", "third-node"])
 @pytest.mark.parametrize("fault", [name for name, fault in FAULTS.items() if not fault.needs_pooler])
 def test_nothing_is_lost(bench: Bench, orders: Cluster, fault: str, number: int, there: bool) -> None:
+    # Repeated stall fences of this one cluster lengthen the wait, so it starts short.
+    orders.patch({"failover": {"stallTimeout": "3s" if FAULTS[fault].stalls else None}})
     orders.wait_ready(timeout=300)
     places = sorted({orders.node_of(s["name"]) for s in orders.status()["instanceStatuses"]})
     place = places[number % len(places)]

@@ -7,8 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import API_AWAY, FAULTS, Nodes
+from bench.faults import API_AWAY, FAULTS
 from bench.runs import Bench
+from bench.stability.cases import CASES
+from bench.stability.trial import run_trial
+from dev.cluster import Nodes
 from dev.product import Cluster
 
 pytestmark = pytest.mark.usefixtures("lawful")
@@ -40,6 +43,16 @@ def test_the_write_service_follows(bench: Bench, orders: Cluster) -> None:
     assert address == orders.pod(orders.primary)["status"]["podIP"]
     slices = orders.kubectl.list("endpointslice", orders.namespace, f"kubernetes.io/service-name={orders.name}-rw")
     assert [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]] == [address]
+
+
+@pytest.mark.core
+def test_a_short_volume_stall_keeps_the_primary_and_its_sessions(
+    orders: Cluster, nodes: Nodes, artifacts: Path
+) -> None:
+    orders.wait_ready(timeout=300)
+    result = run_trial(CASES["primary-stall"], orders, nodes, artifacts / "stall", seconds=6)
+    assert result.held, result.describe()
+    assert result.longest_commit > 5
 
 
 def test_an_api_server_that_is_away_stops_no_write(bench: Bench, orders: Cluster) -> None:

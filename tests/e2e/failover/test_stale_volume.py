@@ -48,7 +48,7 @@ def test_a_primary_on_an_old_snapshot_does_not_lead(
     database = orders.database()
     database.execute("CREATE TABLE late (i int)")
 
-    # A snapshot holds the volume at one moment. A freeze of more than two seconds causes a failover, so most of the
+    # A snapshot holds the volume at one moment. A freeze longer than stallTimeout causes a failover, so most of the
     # copying happens before it.
     freeze = FAULTS["postmaster-freeze"].prepare(Victim(orders, old, nodes))
     with contextlib.suppress(shutil.Error):  # a file may vanish while PostgreSQL runs
