@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from tests.compat.recorders import backups, migrations, public_surface, state, stores
-from tests.compat.release import FIRST, SECOND, Checkout
+from tests.compat.release import FIRST, SECOND, THIRD, Checkout
 
 RECORDERS = {
     FIRST: {"surface": public_surface.record, "stores": stores.record},
@@ -21,6 +21,7 @@ RECORDERS = {
         "backups": backups.record,
         "state": state.record,
     },
+    THIRD: {"surface": public_surface.record, "state": state.record},
 }
 """By release and name. The result goes into NAME.json. A recorder may also write NAME.tar.xz."""
 

@@ -36,6 +36,15 @@ class Release:
     def read(self, name: str) -> Any:
         return json.loads((self.data / f"{name}.json").read_text())
 
+    def inherited_surface(self, kind: str) -> set[str]:
+        """Return the items of earlier releases, which this release's surface.json need not repeat."""
+        if kind == "crd_required_fields":  # the only set that may shrink
+            return set()
+        return {item for each in RELEASES[: RELEASES.index(self)] for item in each.read("surface").get(kind, ())}
+
+    def surface(self) -> dict[str, set[str]]:
+        return {kind: {*items, *self.inherited_surface(kind)} for kind, items in self.read("surface").items()}
+
     def pack(self, name: str, folder: Path) -> None:
         """Archive a folder. Files of the same name go next to each other, so that copies take almost no space."""
         with tarfile.open(self.data / f"{name}.tar.xz", "w:xz", preset=9) as archive:
@@ -61,7 +70,8 @@ class Release:
 
 FIRST = Release("2214a2df1e37a1c639751cc6188419228c8329d7")
 SECOND = Release("f74c9749c33dda8e19241ba50329af5c47f6cb3f")
-RELEASES = (FIRST, SECOND)
+THIRD = Release("9fd55fd232ca632f35949eed49cfe817a763f370")
+RELEASES = (FIRST, SECOND, THIRD)
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
 from tests.compat.release import RELEASES, SECOND, Checkout, Release
 
-RELEASED = {release: {kind: set(items) for kind, items in release.read("surface").items()} for release in RELEASES}
+RELEASED = {release: release.surface() for release in RELEASES}
 ENTRY_POINTS = {name: entry for release in RELEASES for name, entry in release.read("entry-points").items()}
 Observed = dict[Release, dict[str, set[str]]]
 each_release = pytest.mark.parametrize("release", RELEASES, ids=str)
@@ -38,9 +38,9 @@ def newly_required(release: Release, checkout: Checkout) -> list[str]:
     return sorted(path for path in added if path.rpartition(".")[0] in released_paths)
 
 
-def incompatible_job_fields(checkout: Checkout) -> list[str]:
+def incompatible_job_fields(release: Release, checkout: Checkout) -> list[str]:
     """Return the new fields of released tasks and results that a Job with the released image cannot handle."""
-    released = RELEASED[SECOND]["job_fields"]
+    released = RELEASED[release]["job_fields"]
     added = set(surface.job_protocol(checkout)["mandatory"]) - released
     return sorted(path for path in added if path.rpartition(".")[0] in released)
 
@@ -55,14 +55,15 @@ def test_no_field_is_newly_required(release: Release) -> None:
     assert newly_required(release, product) == []
 
 
-def test_new_job_fields_are_optional() -> None:
+@pytest.mark.parametrize("release", RELEASES[1:], ids=str)
+def test_new_job_fields_are_optional(release: Release) -> None:
     """Give a new field of a task `metadata=LEFT_OUT`, and a new field of a result a default."""
-    assert incompatible_job_fields(product) == []
+    assert incompatible_job_fields(release, product) == []
 
 
 @pytest.mark.parametrize("engine", monitor.ENGINES)
 def test_monitor_still_serves(engine: str) -> None:
-    released = RELEASED[SECOND][f"monitor_{engine}"]
+    released = RELEASED[RELEASES[-1]][f"monitor_{engine}"]
     assert released
     with workspace() as folder, monitor.running(product, engine, folder) as observe:
         wait("the monitor", lambda: released <= observe(), timeout=60, show=lambda: f"missing: {released - observe()}")
@@ -129,6 +130,7 @@ BREAKING_CHANGES = [
     ("conditions_and_reasons", "operator/**/*.py", '"QuorumLost"', '"Other"', "QuorumLost"),
     ("annotations_and_labels", "operator/**/*.py", '.dev/restart"', '.dev/other"', "matriarch.dev/restart"),
     ("crd_names", "crds/*.yaml", "- dbrole\n", "- other\n", "DatabaseRole short name dbrole"),
+    ("commands", "operator/**/*.py", "--skip-conflicts", "--another", "matriarch undo --skip-conflicts"),
     ("metric_names", "operator/**/*.py", "_writer_conflicts", "_other", "matriarch_writer_conflicts"),
     ("job_kinds", "operator/**/kinds.py", 'label="compare"', 'label="x"', "compare: matriarch.backup.job as compare"),
     ("job_fields", "operator/**/jobs/*.py", " applied_before:", " other:", "JobSpec.migrate.applied_before"),
@@ -157,7 +159,7 @@ def test_a_removal_is_detected(broken: Checkout, kind: str, item: str) -> None:
 
 
 def test_a_new_job_field_that_is_always_sent_is_detected(broken: Checkout) -> None:
-    assert "JobSpec.migrate.other" in incompatible_job_fields(broken)
+    assert "JobSpec.migrate.other" in incompatible_job_fields(SECOND, broken)
 
 
 def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:

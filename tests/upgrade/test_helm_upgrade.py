@@ -18,7 +18,7 @@ from dev import install
 from dev.cluster import Ground
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster, one_shot, resource, s3_store
-from tests.compat.release import FIRST, Release
+from tests.compat.release import FIRST, THIRD, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
 
@@ -53,6 +53,10 @@ def test_upgrade_under_write_load(
         if application:
             application.check_unchanged()
             application.deploy_backfill("on_old_image")
+        if release == THIRD:
+            # Released agents do not know this setting, and run beside new ones during the rolling update.
+            cluster.patch({"failover": {"silenceTimeout": "5s"}})
+            assert cluster.wait_ready(timeout=TIMEOUT)["spec"]["failover"]["silenceTimeout"] == "5s"
         load.flowing(more=50)
 
         present.install()

@@ -29,7 +29,7 @@ def record(release: Release, checkout: Checkout) -> dict[str, list[str]]:
                 wait("the monitor", observe, timeout=120)
                 time.sleep(5)
                 found[f"monitor_{engine}"] = observe()
-    return {kind: sorted(items) for kind, items in found.items()}
+    return {kind: sorted(items - release.inherited_surface(kind)) for kind, items in found.items()}
 
 
 def public_metrics(checkout: Checkout) -> set[str]:

@@ -1,4 +1,4 @@
-"""Record the state that no command writes: topologies, the audit schema and the monitor's history."""
+"""Record the state that takes more than a command to write, with a script that imports the release's modules."""
 
 from __future__ import annotations
 
@@ -12,14 +12,16 @@ from typing import Any
 from dev import rootfs
 from dev.host import PROJECT
 from tests.compat.postgres import workspace
-from tests.compat.release import Checkout, Release
+from tests.compat.release import SECOND, THIRD, Checkout, Release
+
+SCRIPTS = {SECOND: "write_second_state.py", THIRD: "write_third_state.py"}
 
 
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:
     # The release comes first. This checkout only supplies the modules of tests/compat that the release lacks.
     path = os.pathsep.join(map(str, (checkout.package.parent, checkout.root, PROJECT)))
     with workspace() as folder:
-        command = [sys.executable, "-P", Path(__file__).with_name("write_state.py"), folder, rootfs.ensure().path]
+        command = [sys.executable, "-P", Path(__file__).with_name(SCRIPTS[release]), folder, rootfs.ensure().path]
         subprocess.run(command, env=checkout.environment({"PYTHONPATH": path}), check=True, timeout=600)
         release.pack("state", folder / "out")
         return json.loads((folder / "state.json").read_text())
