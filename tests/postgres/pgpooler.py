@@ -26,6 +26,7 @@ class Service:
     def __init__(self) -> None:
         self.target: Member | None = None
         self.port = 0
+        self.delay = 0.0  # seconds before a new connection reaches the target
         self._server: asyncio.Server | None = None
         self._work: set[asyncio.Task[None]] = set()
 
@@ -46,6 +47,7 @@ class Service:
         self._work.add(task)
         ends, pumps = [writer], []
         try:
+            await asyncio.sleep(self.delay)
             if self.target is None:
                 return
             there, back = await asyncio.open_connection(self.target.address, self.target.box.port)

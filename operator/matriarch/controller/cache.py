@@ -10,7 +10,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import pki
 from matriarch.common.errors import Refused
 from matriarch.controller.backup.status import rfc3339
-from matriarch.controller.cluster.objects.drift import comparable, is_there
+from matriarch.controller.cluster.objects.drift import comparable, is_there, with_running_probes
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -73,8 +73,9 @@ async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], 
         if ref not in existing and await env.kube.get(ref.kind, b.namespace, ref.name) is not None:
             message = f"{ref.kind} {ref.name} does not belong to this cluster, and its cache needs the name. Rename it."
             raise Refused(message, reason="NameTaken")
-        if not is_there(comparable(wanted), existing.get(ref)):
-            existing[ref] = await env.kube.apply(wanted, manager=MANAGER)
+        desired = with_running_probes(wanted, existing.get(ref))
+        if not is_there(comparable(desired), existing.get(ref)):
+            existing[ref] = await env.kube.apply(desired, manager=MANAGER)
     deployment = existing[Ref("Deployment", name)]
     status = deployment.get("status") or {}
     is_current = status.get("observedGeneration") == deployment["metadata"]["generation"] and status.get(

@@ -120,7 +120,11 @@ def _pod(b: Blueprint, memory: int) -> Object:
         "command": ["valkey-server", f"{FOLDER}/valkey.conf"],
         "ports": [{"name": "redis", "containerPort": PORT, "protocol": "TCP"}],
         # A probe of the port would make the server log a failed handshake each time.
-        "readinessProbe": {"exec": {"command": ["grep", "-qs", f":{PORT:04X} ", "/proc/net/tcp"]}, "periodSeconds": 5},
+        "readinessProbe": {
+            "exec": {"command": ["grep", "-qs", f":{PORT:04X} ", "/proc/net/tcp"]},
+            "periodSeconds": 5,
+            "timeoutSeconds": 30,  # the command shares the CPU limit of a busy server
+        },
         "resources": with_quota_limits(resources, b.cluster.spec),
         "securityContext": {
             "allowPrivilegeEscalation": False,

@@ -61,6 +61,7 @@ def settings(b: Blueprint, d: PoolerDefaults, suffix: str) -> str:
         idle=d.idle_timeout_milliseconds,
         lifetime=d.lifetime_milliseconds,
         reset=b.pooler_resets_sessions,
+        read_only=suffix == "ro",
     )
     return render(pool, socket_dir=RUN, tls_folder=TLS)
 
@@ -216,18 +217,24 @@ def _container(b: Blueprint, suffix: str) -> Object:
             {"name": "probes", "containerPort": PROBES, "protocol": "TCP"},
             {"name": "metrics", "containerPort": METRICS_PORT, "protocol": "TCP"},
         ],
+        # Long timeouts do not delay the reaction to a crash, because the container exits with either process.
+        "startupProbe": {
+            "tcpSocket": {"port": PROBES},
+            "periodSeconds": 1,
+            "timeoutSeconds": 10,
+            "failureThreshold": 300,
+        },
         "readinessProbe": {
             "httpGet": {"path": "/readyz", "port": PROBES},
             "periodSeconds": 2,
-            "timeoutSeconds": 2,
+            "timeoutSeconds": 10,
             "failureThreshold": 2,
         },
         "livenessProbe": {
             "httpGet": {"path": "/livez", "port": PROBES},
-            "initialDelaySeconds": 10,
             "periodSeconds": 10,
-            "timeoutSeconds": 5,
-            "failureThreshold": 6,
+            "timeoutSeconds": 30,
+            "failureThreshold": 2,
         },
         "resources": _resources(b),
         "securityContext": {

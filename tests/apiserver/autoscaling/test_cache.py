@@ -39,3 +39,15 @@ async def test_an_existing_deployment_stops_waiting_for_its_old_pod(cluster_worl
     await reconcile_cache(world.key, world.env)
     strategy = (await world.get("Deployment", "orders-cache"))["spec"]["strategy"]
     assert strategy["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
+
+
+async def test_a_new_probe_does_not_empty_the_cache(cluster_world):
+    world = cluster_world
+    await world.create(cache={})
+    await reconcile_cache(world.key, world.env)
+    released = await world.get("Deployment", "orders-cache")
+    released["metadata"] = {key: released["metadata"][key] for key in ("name", "namespace", "labels")}
+    assert released["spec"]["template"]["spec"]["containers"][0]["readinessProbe"].pop("timeoutSeconds") >= 10
+    released = await world.kube.apply(released, manager=MANAGER)
+    await reconcile_cache(world.key, world.env)
+    assert (await world.get("Deployment", "orders-cache"))["spec"]["template"] == released["spec"]["template"]

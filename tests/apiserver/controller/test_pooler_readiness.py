@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from matriarch.agent.primary.lost_poolers import mark_not_ready
 from matriarch.controller.cluster.facts import is_ready
 from matriarch.decide.instance.lost_poolers import PoolerEndpoint
-from matriarch.resources import names
+from matriarch.resources import names, pooler
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 
 __all__ = ["cluster_world"]
@@ -53,3 +55,26 @@ async def test_an_outdated_slice_never_empties_the_service(cluster_world: Cluste
     assert not await mark_not_ready(kube, namespace, second, first, "silent")
     pods = await kube.list("Pod", namespace, names.pooler_selector("orders", "rw"))
     assert [is_ready(pod["status"]) for pod in pods] == [False, True]
+
+
+async def test_new_probes_wait_for_a_new_image(cluster_world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def template() -> dict:
+        await cluster_world.reconcile(2)
+        return (await cluster_world.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
+
+    def earlier_container(*arguments: object) -> dict:
+        container = current_container(*arguments)
+        del container["startupProbe"]
+        container["readinessProbe"]["timeoutSeconds"] = 2
+        return container
+
+    current_container = pooler._container
+    with monkeypatch.context() as earlier_operator:
+        earlier_operator.setattr(pooler, "_container", earlier_container)
+        await cluster_world.create(pooler={})
+        before = await template()
+    assert await template() == before
+
+    monkeypatch.setitem(cluster_world.env.settings.postgres_images, "17", "localhost/matriarch/postgres:next")
+    (container,) = (await template())["spec"]["containers"]
+    assert min(container[f"{kind}Probe"]["timeoutSeconds"] for kind in ("startup", "readiness", "liveness")) >= 10

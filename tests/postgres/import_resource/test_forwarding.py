@@ -137,3 +137,10 @@ async def test_a_query_that_arrives_just_after_the_release_succeeds(target, rout
         late = await asyncio.wait_for(pod.connect(), 10)
         await pod.forwarding.release()
         assert await asyncio.gather(client.fetchval(WHERE), late.fetchval(WHERE)) == [f"shop@{DATABASE}"] * 2
+
+
+async def test_a_new_pod_finds_the_live_side_on_a_slow_primary(target, route, monkeypatch):
+    monkeypatch.setattr(forwarding, "CLOSED_QUERY", f"{forwarding.CLOSED_QUERY} FROM pg_sleep(2.5)")
+    await execute(target, CLOSE)
+    async with pooler_pod(target, route) as pod:
+        assert await (await pod.connect()).fetchval(WHERE) == f"shop@{DATABASE}"

@@ -101,7 +101,7 @@ async def test_a_primary_that_leaves_is_spared_logins(pooler: Pooler, monkeypatc
         raise Unavailable("nobody")
 
     monkeypatch.setattr("matriarch.agent.pooler.gate.LATER", 600.0)
-    monkeypatch.setattr(pooler.gate, "_connect", look)
+    monkeypatch.setattr(pooler.gate._connector, "connect", look)
     assert await pooler.gate.pause(1.0)
     await asyncio.sleep(0.3)
     pooler.gate.resume()

@@ -288,3 +288,9 @@ async def test_readers_find_a_pooler_that_met_the_replica_before(monkeypatch: py
     )
     await Process._service(pod)  # type: ignore[arg-type]  # all that it looks at
     assert done == ["RECONNECT", "login", "RECONNECT"]
+
+
+def test_only_the_read_pooler_relies_on_a_short_tcp_timeout() -> None:
+    files = made(mode="both")["ConfigMap", "orders-pooler"]["data"]
+    timeouts = {name: re.findall(r"tcp_user_timeout = (\d+)", text) for name, text in files.items()}
+    assert timeouts == {"pgbouncer-rw.ini": ["30000"], "pgbouncer-ro.ini": ["5000"]}

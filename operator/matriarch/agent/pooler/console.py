@@ -16,6 +16,8 @@ from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, 
 _PROTOCOL = 196608  # protocol version 3.0
 _LONGEST = 1 << 24  # maximum message size in bytes
 _FIRST_LOGIN = 5.0  # seconds; kube-proxy can lag by one or two
+STALL_TIMEOUT = 15.0
+"""Seconds without a response after which PgBouncer is stuck rather than slow. If it exits, a command fails at once."""
 
 Row = dict[str, str]
 
@@ -28,7 +30,7 @@ class Console:
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._lock = asyncio.Lock()
 
-    async def query(self, command: str, *, timeout: float = 2.0) -> list[Row]:
+    async def query(self, command: str, *, timeout: float = STALL_TIMEOUT) -> list[Row]:
         """Run one command and return its rows.
 
         Raises:

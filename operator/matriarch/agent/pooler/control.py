@@ -16,6 +16,8 @@ from matriarch.common.errors import MatriarchError
 
 CONTROL = 7443
 MOST = 30.0
+BACKLOG = 1024
+"""Each instance connects twice a second. If a pause of this process filled the queue, the Pod would count as lost."""
 
 
 class Control:
@@ -38,7 +40,9 @@ class Control:
         app.add_routes([web.post("/v1/import/{step:check|hold|release}", self.import_step)])
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
         await self._runner.setup()
-        await web.TCPSite(self._runner, address, port, ssl_context=self._tls.server, reuse_address=True).start()
+        await web.TCPSite(
+            self._runner, address, port, ssl_context=self._tls.server, reuse_address=True, backlog=BACKLOG
+        ).start()
         self._probes = Probes({"/readyz": lambda: (self._ready(), ""), "/livez": lambda: (True, "ok")}, probes)
 
     async def close(self) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -28,7 +29,8 @@ from matriarch.postgres.sql import quote
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL = 0.5  # seconds
-QUERY_TIMEOUT = 2.0
+SHORTEST_TIMEOUT, LONGEST_TIMEOUT = 2.0, 15.0
+"""Bounds in seconds for a query of the primary. Between them, it may take twice as long as the previous one."""
 LOGIN_POLLS = 50
 HOLD_LIMIT = 28.0
 """Seconds after which a hold ends without the worker. By default, a client may wait for 30."""
@@ -48,6 +50,7 @@ class Forwarding:
         # An entry stays, because PgBouncer disconnects clients of a removed one.
         self._entries: dict[str, Destination] = {}
         self._session: Sentinel | None = None
+        self._timeout = SHORTEST_TIMEOUT
         self._lock = asyncio.Lock()
         self._held: str | None = None  # the paused database
         self._expiry: asyncio.Task[None] | None = None
@@ -161,9 +164,13 @@ class Forwarding:
             self._held = None
 
     async def _is_closed(self, database: str) -> bool:
-        if self._session is None or self._session.lost.is_set():
-            self._session = await self._connect(QUERY_TIMEOUT)
-        return bool(await self._session.value(CLOSED_QUERY, database, timeout=QUERY_TIMEOUT))
+        started = time.monotonic()
+        try:
+            if self._session is None or self._session.lost.is_set():
+                self._session = await self._connect(self._timeout)
+            return bool(await self._session.value(CLOSED_QUERY, database, timeout=self._timeout))
+        finally:
+            self._timeout = min(max(SHORTEST_TIMEOUT, 2 * (time.monotonic() - started)), LONGEST_TIMEOUT)
 
     def _close_session(self) -> None:
         if self._session is not None:

@@ -19,6 +19,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
+from matriarch.agent.pooler.connector import PrimaryConnector
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.primary import Identity, Sentinel
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -32,8 +33,8 @@ outage longer than this is no longer treated as a failover.
 AGAIN, LATER, PATIENCE = 0.03, 0.25, 2.0
 """Seconds between probes for the new primary: `AGAIN` at first, and `LATER` after `PATIENCE` seconds."""
 SHORTEST, LONGEST = 0.25, 2.0
-"""Bounds of the probe timeout in seconds. It starts short, because packets sent to a dead address are lost. It then
-grows, because an overloaded machine responds slowly.
+"""Bounds of the seconds after which another probe joins an unanswered one. The wait starts short, because packets sent
+to a dead address are lost. It then grows, to spare an overloaded server.
 """
 RECOVER = 1.0
 """Seconds between attempts to connect to the primary while there is no hold."""
@@ -49,7 +50,7 @@ class Gate:
         self._socket = socket
         self.console = Console(socket)
         self._pausing = Console(socket)
-        self._connect = connect
+        self._connector = PrimaryConnector(connect)
         self._sentinel: Sentinel | None = None
         self._held: asyncio.Task[None] | None = None
         self._leaving: Identity | None = None  # the outgoing primary of the latest hold
@@ -73,7 +74,7 @@ class Gate:
                 await asyncio.wait([self._held])
             if self._sentinel is None:
                 try:
-                    self._adopt_sentinel(await self._connect(LONGEST))
+                    self._adopt_sentinel(await self._connector.connect(LONGEST))
                 except Unavailable as e:
                     if str(e) != self._problem:
                         log.warning("cannot connect to the primary: %s", e)
@@ -98,7 +99,7 @@ class Gate:
         if self._sentinel is None and not self.held:
             # Identify the current primary, because the hold must last until there is a different one.
             with contextlib.suppress(Unavailable):
-                self._adopt_sentinel(await self._connect(seconds))
+                self._adopt_sentinel(await self._connector.connect(seconds))
         if not self.held:
             self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + HOLD)
         end = asyncio.get_running_loop().time() + seconds
@@ -122,12 +123,14 @@ class Gate:
         if self._held is not None:
             self._held.cancel()
             await asyncio.wait([self._held])
+        self._connector.abandon_overdue()
         self._close_sentinel()
         self._pausing.close()
         self.console.close()
 
     async def endpoints_changed(self, addresses: Collection[str]) -> None:
         """Handle a change of the write Service's endpoints, so that no client gets a response from the old primary."""
+        self._connector.abandon_overdue()
         sentinel = self._sentinel
         if sentinel is not None and not sentinel.lost.is_set():
             if sentinel.address in addresses:
@@ -176,7 +179,7 @@ class Gate:
                     break
                 asked = loop.time()
                 try:
-                    found = await self._connect(limit)
+                    found = await self._connector.connect(limit)
                 except Unavailable:
                     if loop.time() - asked >= limit:
                         limit = min(limit * 2, LONGEST)
@@ -195,6 +198,7 @@ class Gate:
             if loop.time() - began >= seconds:
                 log.warning("no new primary appeared within %.0f s", seconds)
         finally:
+            self._connector.abandon_overdue()
             pause.cancel()
             self._pausing.close()
             await self._resume()

@@ -113,7 +113,7 @@ class Pooler:
             env.settings, SOCKET, relay, lambda seconds: connect_to_primary(primary, TLS, seconds)
         )
         self.has_read_route = False
-        self.kube = Kube.connect(timeout=5.0, manager="matriarch-pooler")
+        self.kube = Kube.connect(timeout=15.0, manager="matriarch-pooler")
         self.ending = asyncio.Event()
         self.up = False
         self.endpoints: frozenset[str] | None = None

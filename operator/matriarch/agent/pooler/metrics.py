@@ -60,7 +60,7 @@ async def collect(console: Console) -> Metrics:
     metrics = Metrics()
     try:
         pools, databases, stats, lists, config, version = [
-            await console.query(f"SHOW {table}")
+            await console.query(f"SHOW {table}", timeout=2.0)
             for table in ("POOLS", "DATABASES", "STATS_TOTALS", "LISTS", "CONFIG", "VERSION")
         ]
     except MatriarchError:

@@ -43,6 +43,7 @@ class Pool:
     lifetime: int
     reset: bool = False
     """Whether session state is discarded after every transaction. Session mode always discards it between clients."""
+    read_only: bool = False
 
 
 _RESET = (
@@ -97,7 +98,9 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "tcp_keepidle": "2",
                 "tcp_keepintvl": "1",
                 "tcp_keepcnt": "3",
-                "tcp_user_timeout": "5000",
+                # This also ends a COPY into a live server that is not reading. The write pooler can wait, because its
+                # gate closes the connections to a replaced primary. Nothing else detects a lost replica.
+                "tcp_user_timeout": "5000" if pool.read_only else "30000",
                 "auth_type": "md5",  # uses SCRAM, except for older MD5 hashes
                 "auth_user": POOLER_ROLE,
                 "auth_dbname": LOOKUP_DATABASE,

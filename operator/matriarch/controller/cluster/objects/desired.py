@@ -9,7 +9,7 @@ from secrets import token_urlsafe
 from typing import Any
 
 from matriarch.common import pki
-from matriarch.controller.cluster.objects.drift import comparable, is_there
+from matriarch.controller.cluster.objects.drift import comparable, is_there, with_running_probes
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.facts import Instance, Ref
 from matriarch.decide.cluster.hibernation import CLOSED_BY
@@ -70,7 +70,9 @@ def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
     A changed template replaces the Pods. It therefore keeps its earlier custom metadata until the Pods are replaced for
     another reason, and `metadata.py` patches the Pods meanwhile.
     """
-    spec, found = deployment["spec"], view.existing.get(Ref("Deployment", deployment["metadata"]["name"]))
+    found = view.existing.get(Ref("Deployment", deployment["metadata"]["name"]))
+    deployment = with_running_probes(deployment, found)
+    spec = deployment["spec"]
     template = with_metadata(view.blueprint.cluster, spec["template"])
     running = found["spec"]["template"] if found is not None and found["spec"]["replicas"] else None
     if running is not None and is_there(comparable(deployment)["spec"]["template"], running):

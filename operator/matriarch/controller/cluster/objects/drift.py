@@ -50,6 +50,24 @@ def comparable(wanted: Object) -> Object:
     return made
 
 
+def with_running_probes(wanted: Object, found: Object | None) -> Object:
+    """Return the desired object. A Deployment keeps its existing probes until its image changes.
+
+    Otherwise an operator with other probes would replace the Pods, which disconnects clients or empties a cache.
+    """
+    if wanted["kind"] != "Deployment" or found is None:
+        return wanted
+    made = copy.deepcopy(wanted)
+    running = {(c["name"], c["image"]): c for c in found["spec"]["template"]["spec"]["containers"]}
+    for container in made["spec"]["template"]["spec"]["containers"]:
+        if existing := running.get((container["name"], container["image"])):
+            for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
+                container.pop(probe, None)
+                if probe in existing:
+                    container[probe] = existing[probe]
+    return made
+
+
 def is_there(wanted: Any, found: Any) -> bool:
     """Return whether `found` contains everything in `wanted`. Fields added by the API server or others are ignored."""
     if isinstance(wanted, dict):
