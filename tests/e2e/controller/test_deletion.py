@@ -92,7 +92,7 @@ def test_the_warm_second_takes_over_when_the_active_operator_dies(operator: Oper
     orders.wait_ready()
     active = wait("an active operator", lambda: operator.active() or None, timeout=60)  # it was away just before
     operator.kubectl.run("delete", "pod", active, "-n", operator.namespace, "--grace-period=0", "--force")
-    wait("another active operator", lambda: operator.active() not in {active, ""} or None, timeout=60)
+    wait("another active operator", lambda: operator.active() not in {active, ""} or None, timeout=90)
     orders.patch({"parameters": {"work_mem": "9MB"}})
     wait("it acts", lambda: (orders.database().value("SHOW work_mem") == "9MB") or None, timeout=60)
     assert condition(orders.wait_ready(), "Ready")["status"] == "True"

@@ -113,8 +113,10 @@ class Canary:
         self._reset()
         if lease.mode == "async" and stall.count == 1:
             await self._restart()
-        else:
-            await demotion.fence(instance, describe_cause(stall.cause, instance.env.instance))
+            return
+        if stall.cause == "disk":
+            await demotion.stop_heartbeats(instance)  # the fence will not reach the volume, so do not wait for that
+        await demotion.fence(instance, describe_cause(stall.cause, instance.env.instance))
 
     async def _restart(self) -> None:
         """Restart PostgreSQL in place, after a first stall in mode `async`.

@@ -12,6 +12,9 @@ from matriarch.agent.postgres.background_query import BackgroundQuery
 from matriarch.agent.postgres.server import Server
 from matriarch.decide.ha.canary import LOGIN_INTERVAL, CanaryPoll, Wait, waiting_for
 
+FLUSH_REPORT_DELAY = 3 * SECOND // 2
+"""The flush position is polled once a second, so it still advances for this long after the last commit."""
+
 
 class CanaryProbe:
     """Commit on a kept session, and regularly on a new one too. No call waits for PostgreSQL or its volume.
@@ -24,7 +27,7 @@ class CanaryProbe:
         self._device_stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
         self._kept: BackgroundQuery | None = None
         self._new: BackgroundQuery | None = None
-        self._polled_at = self._login_at = now
+        self._polled_at = self._login_at = self._committed_at = now
         self._flushed_lsn = 0
         self._disk_writes: str | None = None
         self._login_failed = False
@@ -38,13 +41,15 @@ class CanaryProbe:
         postmaster = processes.read_process(pid) if pid is not None else None
         committed = self._collect_kept()
         committed |= self._collect_new(replace_kept=self._kept is None or (self._is_stuck and not committed))
+        if committed:
+            self._committed_at = now
         logged_in = not self._login_failed if self._new is None else self._new.pid is not None
         writes = None if committed and logged_in else self._read_disk_writes()
         poll = CanaryPoll(
             elapsed=now - self._polled_at,
             commit=None if committed else self._waiting_for(self._kept or self._new, postmaster),
             login=None if logged_in else self._waiting_for(self._new, postmaster),
-            wal_flushed=flushed_lsn > self._flushed_lsn,
+            wal_flushed=flushed_lsn > self._flushed_lsn and now - self._committed_at > FLUSH_REPORT_DELAY,
             disk_wrote=self._disk_writes not in (None, writes),
         )
         self._polled_at, self._flushed_lsn, self._disk_writes = now, max(flushed_lsn, self._flushed_lsn), writes

@@ -142,7 +142,7 @@ async def test_mode_async_restarts_in_place_before_it_risks_an_election(primary,
     await primary.change(lambda s: replace(s, mode="async"))
     primary.calls.handle_postgres_exit.side_effect = None if killable else Unavailable("blocked on the disk")
     for _ in range(2):
-        await primary.run(commit="disk")
+        await primary.run(commit="other")
     names = [call[0] for call in primary.calls.mock_calls]
     assert names == ["handle_postgres_exit", *([] if killable else ["stop_heartbeats"]), "fence"]
 
