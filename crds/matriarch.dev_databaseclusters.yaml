@@ -1024,12 +1024,12 @@ spec:
                       description: How long a running primary may make no progress. Defaults to `15s`, and doubles after each
                         recent stall.
                       maxLength: 16
-                      pattern: ^([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3}$
+                      pattern: ^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$
                       type: string
                     silenceTimeout:
                       description: How long the primary's node may be unreachable. Defaults to `2s`.
                       maxLength: 16
-                      pattern: ^([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3}$
+                      pattern: ^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$
                       type: string
                 replica:
                   description: Replica cluster settings, for following another site.

@@ -53,7 +53,7 @@ CLUSTERS: tuple[Bad, ...] = (
             f"spec.failover.{name}",
             f"{name} is out of range: set a duration from 2s to 1h",
         )
-        for name, value in (("silenceTimeout", "1.5s"), ("stallTimeout", "1h1s"))
+        for name, value in (("silenceTimeout", "1500ms"), ("stallTimeout", "1h1s"))
     ),
     cluster(
         "a KMS key without KMS",

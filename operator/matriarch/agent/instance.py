@@ -240,6 +240,7 @@ class Instance:
         if self._heartbeats_expected is None or self._heartbeats_expected[:2] != (due, (lease.epoch, holder)):
             # On the first call, the start time of the heartbeat process shows how long it has been listening.
             self._heartbeats_expected = (due, (lease.epoch, holder), 0 if self._heartbeats_expected is None else now)
+        stepped_down = peer is not None and peer.stepped_down and peer.epoch == lease.epoch
         return LeaderLiveness(
             now=now,
             since=self._heartbeats_expected[2],
@@ -247,7 +248,8 @@ class Instance:
             granted_until=granted,
             fenced=peer.fenced if peer else 0,
             gone=peer is not None and peer.presence == "refused",
-            extra_silence=self.timeouts.extra_silence,
+            stepped_down=stepped_down,
+            extra_silence=0 if stepped_down else self.timeouts.extra_silence,
         )
 
     def voter(self) -> Voter | None:

@@ -107,6 +107,8 @@ class Loop:
         if instance.server_role != "stopped" and instance.server.postmaster() is None:
             await demotion.handle_postgres_exit(instance, None)
             return 0.0
+        if instance.server_role == "stopped" and instance.fencing.enforced:
+            await instance.disarm()  # after a fence that could not be reported, the deadline would kill the next server
         facts = await self._facts()
         if instance.server_role in ("primary", "standby"):
             last_good_config.record_good_start(instance)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
-from matriarch.common.units import parse_duration
+from matriarch.api.cluster.failover import timeout_seconds
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
 from matriarch.decide.major_upgrade.facts import UPGRADED
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
@@ -52,7 +52,7 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
     }
     document |= _client_settings(b)
     if b.cluster.spec.failover is not None:
-        document["failover"] = {name: parse_duration(text) for name, text in d.failover.items()}
+        document["failover"] = {name: timeout_seconds(text) for name, text in d.failover.items()}
     if d.cascading:
         document["cascading"] = d.cascading
     if (replication := b.cluster.spec.replication) and replication.replica_cluster_wal_hours:

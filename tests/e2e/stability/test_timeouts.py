@@ -42,7 +42,7 @@ def test_sessions_survive_a_partition_within_the_silence_timeout(run, nodes):
         finally:
             nodes.heal(trial.primary.node)
 
-    run(partition, failover={"silenceTimeout": "12s"})
+    run(partition, failover={"silenceTimeout": "12000ms"})
 
 
 def test_sessions_survive_a_container_that_gets_no_cpu(run):
@@ -81,6 +81,16 @@ def test_a_stall_of_the_primarys_volume_fails_over(run, orders):
             wait_for_failover(orders, trial.primary.instance, "disk")
 
     run(stall, epochs=2, failover={"stallTimeout": "3s"})
+
+
+def test_the_silence_timeout_does_not_delay_a_crash_on_a_stalled_volume(run, orders):
+    def crash(trial):
+        with ExitStack() as stack:
+            stack.callback(hang(trial.primary.volume))
+            send(postmaster(trial.primary.processes()), signal.SIGKILL)
+            wait_for_failover(orders, trial.primary.instance, "down")
+
+    run(crash, epochs=2, failover={"silenceTimeout": "10m"})
 
 
 def test_a_crash_fails_over_while_the_api_server_is_slow(run, orders, nodes):

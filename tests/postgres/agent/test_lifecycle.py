@@ -427,8 +427,7 @@ async def test_a_trigger_for_logins_holds_up_none_of_our_own_sessions(box: Box) 
     with pytest.raises(asyncpg.RaiseError, match="nobody logs in"):
         await one.connect(database="postgres")
     canary = one.server.queries.canary()
-    await eventually(lambda: canary.outcome() is not None, "an answer")
-    assert canary.outcome()
+    await eventually(canary.outcome, "a commit")
     canary.close()
     await one.restart_agent()
     assert await one.server.queries.status() is not None

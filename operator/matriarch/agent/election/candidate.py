@@ -272,12 +272,13 @@ async def acquire_lease(
     assert me is not None
     too_few_voters = config is not None and not config.required and others < lease.k
     take_over = lease_changes.taken_over if others or not too_few_voters else lease_changes.taken_over_alone
-    evidence = instance.leader_liveness().evidence(lease)
+    liveness = instance.leader_liveness()
+    evidence = liveness.evidence(lease)
     async with instance.control:
         if instance.election.promised != epoch:
             raise ElectionDeferred(f"epoch {instance.election.promised} was promised during this election", _jitter())
         try:
-            wanted = replace(take_over(lease, me, epoch, position, new_nonce()), cause=election_cause(lease, evidence))
+            wanted = replace(take_over(lease, me, epoch, position, new_nonce()), cause=election_cause(lease, liveness))
             await instance.leases.swap(base, wanted, through_renewals=lease.mode != "async")
         except LeaseChanged as e:
             raise ElectionDeferred(str(e), _jitter()) from None

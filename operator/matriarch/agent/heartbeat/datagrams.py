@@ -20,7 +20,7 @@ MAX_NAME = 127  # maximum length of an instance name or incarnation
 _MAGIC = b"MHB1"
 _HEADER = struct.Struct("!4sBB8sQ8sQQQQQ")
 _TAG_BYTES = 32
-_GRANTED, _NO_VOTERS = 1, 2
+_GRANTED, _NO_VOTERS, _STEPPED_DOWN = 1, 2, 4
 
 
 class Kind(IntEnum):
@@ -52,6 +52,7 @@ class Packet:
     flush_lsn: int = 0
     granted: bool = False  # this answer grants the primary a peer lease
     no_voters: bool = False
+    stepped_down: bool = False  # the sender holds the Lease, and withholds its heartbeats; older agents ignore this
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,7 @@ class Context:
 
 def encode(packet: Packet, key: bytes, context: Context) -> bytes:
     flags = (_GRANTED if packet.granted else 0) | (_NO_VOTERS if packet.no_voters else 0)
+    flags |= _STEPPED_DOWN if packet.stepped_down else 0
     body = _HEADER.pack(
         _MAGIC,
         packet.kind,
@@ -115,6 +117,7 @@ def decode(raw: bytes, keys: Sequence[bytes], context: Context) -> tuple[Packet,
             flush_lsn=lsn,
             granted=bool(flags & _GRANTED),
             no_voters=bool(flags & _NO_VOTERS),
+            stepped_down=bool(flags & _STEPPED_DOWN),
         )
     except (ValueError, IndexError):
         return None

@@ -50,6 +50,7 @@ class Peer:
     promised: int = 0
     fenced: int = 0
     epoch: int = 0
+    stepped_down: bool = False
     probed: int = 0
     missed: int = 0  # how many of the silence thresholds have been reported
     sent: OrderedDict[int, tuple[int, int]] = field(default_factory=OrderedDict)  # number → (send time, epoch)
@@ -193,6 +194,7 @@ class FailureDetector:
                     promised=p.promised,
                     fenced=p.fenced,
                     epoch=p.epoch,
+                    stepped_down=p.stepped_down,
                 )
                 for p in self._peers.values()
             ),
@@ -268,6 +270,7 @@ class FailureDetector:
         peer.heard, peer.missed = now, 0
         peer.promised = max(peer.promised, packet.promised)
         peer.fenced = max(peer.fenced, packet.fenced)
+        peer.stepped_down = packet.stepped_down
         peer.epoch = max(peer.epoch, packet.epoch)
 
     def _beat(self, state: HeartbeatState, peer: Peer, now: int) -> OutgoingPacket:
@@ -307,6 +310,7 @@ class FailureDetector:
             flush_lsn=state.flush_lsn,
             granted=granted,
             no_voters=state.no_voters,
+            stepped_down=state.holder == state.me and state.role == "none",
         )
 
 

@@ -60,6 +60,7 @@ class PeerView:
     # connection attempts were refused or unreachable, so the PID namespace is gone while the node's kernel responds.
     closed_at: int | None = None
     epoch: int = 0  # the highest epoch that it reported; a deposed primary finds out this way without the API server
+    stepped_down: bool = False  # it holds the Lease of `epoch`, and lets another member be elected
 
 
 @dataclass(frozen=True, slots=True)

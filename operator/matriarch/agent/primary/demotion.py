@@ -208,7 +208,7 @@ async def _write_fence(instance: Instance, epoch: int) -> bool:
 async def stop_heartbeats(instance: Instance) -> None:
     """Stop the heartbeats. The peer leases expire, the voters elect, and the deadline kills what remains here."""
     instance.fencing.heartbeats_stopped = True
-    instance.election.quiet_since = boottime() + instance.timeouts.extra_silence
+    instance.election.quiet_since = boottime()
     await instance.sync_heartbeat()
 
 

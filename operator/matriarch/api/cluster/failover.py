@@ -10,13 +10,17 @@ from pydantic.alias_generators import to_snake
 from matriarch.api.model import Model, Rule
 from matriarch.common.units import parse_duration
 
-Timeout = Annotated[str, Field(max_length=16, pattern=r"^([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3}$")]
+Timeout = Annotated[str, Field(max_length=16, pattern=r"^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$")]
+
+
+def timeout_seconds(text: Timeout) -> float:
+    return int(text[:-2]) / 1000 if text.endswith("ms") else parse_duration(text) or 0
 
 
 def _in_range(name: str) -> Rule:
     def broken(failover: Model) -> bool:
         text = getattr(failover, to_snake(name))
-        return text is not None and not 2 <= (parse_duration(text) or 0) <= 3600
+        return text is not None and not 2 <= timeout_seconds(text) <= 3600
 
     value = f"duration(self.{name})"
     return Rule(

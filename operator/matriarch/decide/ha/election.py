@@ -70,6 +70,7 @@ class LeaderLiveness:
     fenced: int = 0  # the highest epoch for which the primary reported "fenced"
     since: int = 0  # when this member learned that it is a voter of this primary; no heartbeat was due earlier
     gone: bool = False  # the socket of the primary's PID 1 closed (FIN or RST), and two connects were then refused
+    stepped_down: bool = False  # the primary is silent on purpose; unlike "fenced", this proves nothing
     extra_silence: int = 0  # by how much `failover.silenceTimeout` exceeds LEASE
 
     @property

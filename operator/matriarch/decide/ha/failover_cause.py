@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from matriarch.decide.ha.election import Evidence
+from matriarch.decide.ha.election import LeaderLiveness
 from matriarch.decide.ha.lease import LeaseState
 
 DESCRIPTIONS = {
     "fenced": "PostgreSQL on {} crashed or was killed, or its Pod was deleted",
     "gone": "The container of {} was killed, or its Pod was deleted",
     "silent": "{} stopped sending heartbeats: its node, network or container was down or paused",
+    "down": "PostgreSQL on {} crashed or could not start; check its volume",
     "disk": "The volume of {} stalled for longer than failover.stallTimeout",
     "commits": "PostgreSQL on {} completed no commit within failover.stallTimeout",
     "connections": "PostgreSQL on {} accepted no connection within failover.stallTimeout",
@@ -18,11 +19,13 @@ DESCRIPTIONS = {
 }
 
 
-def election_cause(lease: LeaseState, evidence: Evidence) -> str:
+def election_cause(lease: LeaseState, liveness: LeaderLiveness) -> str:
     """Return the cause of an election against the primary of `lease`."""
     if lease.stall is not None and lease.stall.epoch == lease.epoch:
         return lease.stall.cause
-    return "silent" if evidence == "fresh" else evidence
+    if (evidence := liveness.evidence(lease)) in ("fenced", "gone"):
+        return evidence
+    return "down" if liveness.stepped_down else "silent"
 
 
 def describe_cause(cause: str, old_primary: str) -> str:

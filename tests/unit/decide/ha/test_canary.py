@@ -14,6 +14,7 @@ from matriarch.agent.state import GateState, PostgresState
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.canary import CLOSED_GATE_DELAY, QUIET_SECONDS, CanaryPoll, waiting_for
+from matriarch.decide.ha.election import LeaderLiveness
 from matriarch.decide.ha.failover_cause import election_cause
 from matriarch.decide.ha.lease import LeaseState, Stall
 from matriarch.decide.ha.member import Member
@@ -102,8 +103,9 @@ async def test_a_stall_is_fenced_after_the_timeout(primary, observed, cause):
     assert await primary.run(14.5, **observed) is None
     await primary.run(0.5)  # a late success is progress
     assert await primary.run(**observed) == 15
-    assert election_cause(primary.instance.lease, "fenced") == cause
-    assert election_cause(replace(primary.instance.lease, epoch=4), "fenced") == "fenced"
+    liveness = LeaderLiveness(0, 0, fenced=4)
+    assert election_cause(primary.instance.lease, liveness) == cause
+    assert election_cause(replace(primary.instance.lease, epoch=4), liveness) == "fenced"
 
 
 async def test_repeated_stalls_lengthen_the_wait_until_a_quiet_period(primary):
