@@ -45,6 +45,7 @@ CONDITIONS = {
         "FollowsSource": ("False", "NoStream"),
         "PossibleLoss": ("True", "AsyncFailover"),
         "PoolerAvailable": ("False", "NoPod"),
+        "PrimarySlow": ("True", "CpuLimit"),
         "ReplicasHealthy": ("False", "NoStream"),
         "Shipping": ("False", "ShippingFailed"),
         "Stalled": ("True", "CertificatesUnreadable"),
