@@ -17,7 +17,6 @@ from statistics import geometric_mean
 
 import numpy as np
 
-from matriarch.common.forecast import Resource
 from matriarch.insights.forecast import MIN_HISTORY_SECONDS, anomalies
 from matriarch.insights.forecast.growth import Samples, current_growth
 from matriarch.insights.forecast.model import DAY as STEPS_PER_DAY
@@ -26,6 +25,7 @@ from matriarch.insights.forecast.projection import project
 from matriarch.insights.forecast.rules import forecast_finding
 from matriarch.insights.forecast.series import STEP_SECONDS, Series
 from matriarch.insights.history import DAY, HOUR, RETENTION_SECONDS
+from matriarch.reports.forecast import Resource
 
 FORECAST_EVERY = {"connections": 11, "disk": 35}  # steps, so that the forecasts start at all times of day
 HEADROOM = 1.25  # The limit is this far above the highest value up to four days ahead, so every warning is false.

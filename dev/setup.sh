@@ -74,7 +74,7 @@ sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))' 2>/dev/null; then
 
 # The inner loops of backups (native.py says more), where there is a compiler: it works without.
 native() {
-    source=operator/matriarch/engines/postgresql/logical/native.c
+    source=operator/matriarch/backup/postgresql/logical/native.c
     digest=$(.venv/bin/python -c '
 import hashlib, sys
 print(hashlib.sha256(sys.stdin.buffer.read()).hexdigest()[:12])' <"$source")

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dev.host import DevError
-from matriarch.engines.postgresql.logical import fingerprint
-from matriarch.engines.postgresql.server import Server
+from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, OpenedManifest
 from matriarch.repository.manifest_body import Table as Wanted
+from matriarch.sql.server import Server
 
 if TYPE_CHECKING:
     from types_boto3_s3 import S3Client

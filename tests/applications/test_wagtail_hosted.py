@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from dev.applications.wagtail import Wagtail
-from matriarch.engines.postgresql.server import Server
+from matriarch.sql.server import Server
 from tests.applications.backups import Backups
 from tests.postgres.backup.bed import Postgres
 

@@ -18,8 +18,6 @@ import asyncpg
 import pytest
 
 import matriarch
-from matriarch.common.insights import Finding
-from matriarch.common.sessions import SETTINGS
 from matriarch.controller.role.server import Outcome, apply_roles
 from matriarch.decide.role.facts import Credentials, DesiredRole
 from matriarch.insights.history import DAY
@@ -28,6 +26,8 @@ from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.sqlite import rules
 from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.reports.insights import Finding
+from matriarch.sql.sessions import SETTINGS
 from tests.audit.test_audit_postgresql import DEFINER, STRONG, audit, run, set_hba
 
 pytestmark = pytest.mark.timeout(240)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from matriarch.common.insights import MetricPoint
 from matriarch.insights.history import HistoryStore
+from matriarch.reports.insights import MetricPoint
 from tests.compat.release import SECOND, Checkout
 
 NOW = 1_800_000_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 
-from matriarch.common.insights import MetricPoint
 from matriarch.insights.history import DAY, HistoryStore, Key, Usage
+from matriarch.reports.insights import MetricPoint
 
 
 def write_past(

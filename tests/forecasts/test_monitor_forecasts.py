@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from matriarch.common.documents import from_document
-from matriarch.common.forecast import FORECAST_PATH, Forecasts
-from matriarch.common.insights import MetricPoint
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Usage
 from matriarch.monitor.volume import volume_usage
+from matriarch.reports.forecast import FORECAST_PATH, Forecasts
+from matriarch.reports.insights import MetricPoint
 from tests.forecasts.history import write_past
 from tests.postgres.pgbox import eventually
 

@@ -6,10 +6,10 @@ from datetime import timedelta
 
 import pytest
 
-from matriarch.common.insights import MetricPoint
 from matriarch.decide.autoscaling.volume import GIB, GrowthPolicy, VolumeUsage, next_size
 from matriarch.insights.forecast.report import build_forecasts
 from matriarch.insights.history import DAY, HOUR, HistoryStore
+from matriarch.reports.insights import MetricPoint
 
 START = 20_000 * DAY
 POLICY = GrowthPolicy(max_bytes=1000 * GIB, threshold=0.8, cooldown=timedelta(hours=6))

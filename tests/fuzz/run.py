@@ -32,7 +32,14 @@ FINDINGS = OUT / "findings"
 PIECE = 60  # seconds of one target before the next one has its turn
 ONE_INPUT = 25  # seconds that one input may take, on a busy machine
 KEPT = 120  # inputs of a target in the corpus, at most: they are replayed by every `make test`
-PACKAGES = ["matriarch.repository", "matriarch.engines", "matriarch.jobs", "matriarch.common", "matriarch.postgres"]
+PACKAGES = [
+    "matriarch.repository",
+    "matriarch.backup",
+    "matriarch.sql",
+    "matriarch.jobs",
+    "matriarch.common",
+    "matriarch.postgres",
+]
 
 
 def child(target: str, arguments: list[str]) -> None:

@@ -21,20 +21,20 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from matriarch.backup.postgresql.basebackup.file_map import FileMap
+from matriarch.backup.postgresql.dump import directory_objects as members
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.recovery import restore as physical
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.wal_archive import key_rotation, objects
+from matriarch.backup.postgresql.wal_archive import listing as wal_listing
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.names import parse as wal_name
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.basebackup.file_map import FileMap
-from matriarch.engines.postgresql.dump import directory_objects as members
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.recovery import restore as physical
-from matriarch.engines.postgresql.recovery import unpacking
-from matriarch.engines.postgresql.wal_archive import key_rotation, objects
-from matriarch.engines.postgresql.wal_archive import listing as wal_listing
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.names import parse as wal_name
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.timeline import parse_history
 from matriarch.repository import catalog, manifest, manifest_reader, names
 from matriarch.repository.crypto.format import Header, Opener, canonical

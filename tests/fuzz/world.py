@@ -21,13 +21,13 @@ from unittest import mock
 
 import zstandard
 
+from matriarch.backup.postgresql.basebackup.file_map import VERSION, Directory, File, FileMap, Pack, Piece
+from matriarch.backup.postgresql.basebackup.objects import ObjectWriter, Sealing
+from matriarch.backup.postgresql.dump import directory_objects as members
+from matriarch.backup.postgresql.wal_archive import objects
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
 from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup.file_map import VERSION, Directory, File, FileMap, Pack, Piece
-from matriarch.engines.postgresql.basebackup.objects import ObjectWriter, Sealing
-from matriarch.engines.postgresql.dump import directory_objects as members
-from matriarch.engines.postgresql.wal_archive import objects
-from matriarch.engines.postgresql.wal_archive.names import WalName, parse
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
 from matriarch.repository import manifest, names, ownership
 from matriarch.repository.crypto.format import CHUNK_LOG2, SUITE, Header, Sealer, canonical

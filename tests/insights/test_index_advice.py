@@ -12,8 +12,8 @@ import pytest_asyncio
 from dev import rootfs
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.insights_output import format_report
-from matriarch.common.insights import Finding, Report
 from matriarch.insights.postgresql.source import PostgresSource
+from matriarch.reports.insights import Finding, Report
 from tests.insights.workload_server import Postgres
 from tests.postgres.pgbox import POSTGRES_VERSION
 

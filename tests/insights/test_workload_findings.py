@@ -16,10 +16,10 @@ import pytest_asyncio
 from dev import rootfs
 from dev.codepal import data, schema
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import Finding, Report
 from matriarch.insights.history import DAY, HOUR
 from matriarch.insights.postgresql.planner import open_planner
 from matriarch.insights.postgresql.source import ExtraMetrics, PostgresSource
+from matriarch.reports.insights import Finding, Report
 from tests.insights.workload_server import Postgres
 from tests.postgres.pgbox import POSTGRES_VERSION, eventually
 

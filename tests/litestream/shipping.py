@@ -13,10 +13,10 @@ from pathlib import Path
 import apsw
 
 from dev import programs
+from matriarch.backup.sqlite.litestream.recovery import ShippedDatabase
+from matriarch.backup.sqlite.litestream.sidecar import Sidecar, read_state
 from matriarch.common.cancellation import StopFlag
 from matriarch.decide.sqlite.litestream import ShippingState
-from matriarch.engines.sqlite.litestream.recovery import ShippedDatabase
-from matriarch.engines.sqlite.litestream.sidecar import Sidecar, read_state
 from matriarch.jobs.litestream import ShippingSpec
 from matriarch.repository.spec import StoreSpec
 

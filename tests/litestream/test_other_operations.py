@@ -8,12 +8,12 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from matriarch.backup.sqlite.backup import BackupRequest, backup
+from matriarch.backup.sqlite.litestream.pause import permission_to_ship, shipping_paused
+from matriarch.backup.sqlite.replace import replace_database
+from matriarch.backup.sqlite.restore import RestoreRequest, restore
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite.backup import BackupRequest, backup
-from matriarch.engines.sqlite.litestream.pause import permission_to_ship, shipping_paused
-from matriarch.engines.sqlite.replace import replace_database
-from matriarch.engines.sqlite.restore import RestoreRequest, restore
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import catalog, ownership
 from matriarch.repository.stores.factory import open_store

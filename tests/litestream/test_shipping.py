@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.sqlite.litestream import config, sidecar
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite.litestream import config, sidecar
 from matriarch.jobs.litestream import ShippingSpec
 from matriarch.repository.stores.factory import open_store
 from tests.litestream.shipping import Shipping, execute, notes, wait_until

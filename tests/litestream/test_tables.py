@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from matriarch.engines.sqlite.litestream import jobs
+from matriarch.backup.sqlite.litestream import jobs
 from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, TablesTask

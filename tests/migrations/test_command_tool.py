@@ -18,15 +18,15 @@ import pytest
 from dev import prisma, programs
 from dev.applications.packages import npm_packages
 from dev.kubectl import wait
+from matriarch.backup.postgresql.dump.backup import BackupRequest, backup
 from matriarch.common import pki
-from matriarch.engines.postgresql.dump.backup import BackupRequest, backup
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations import command_tool, job_handlers
 from matriarch.migrations.restored_copy import restored_copy
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.temporary_login import TOOL_LOGIN, create_tool_login, drop_login
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, local
 
 pytestmark = pytest.mark.timeout(600)
@@ -136,7 +136,7 @@ def pod(tls_server, tmp_path, monkeypatch):
     monkeypatch.setattr(command_tool, "TOOL_LOGIN_FOLDER", str(tmp_path / TOOL_LOGIN))
     monkeypatch.setattr(command_tool, "EXCHANGE_FOLDER", str(tmp_path / "exchange"))
     port = free_port()
-    for module in ("engines.postgresql.drill.settings", "engines.postgresql.drill.server", "migrations.restored_copy"):
+    for module in ("backup.postgresql.drill.settings", "backup.postgresql.drill.server", "migrations.restored_copy"):
         monkeypatch.setattr(f"matriarch.{module}.PORT", port)
     return Pod(tls_server, tmp_path)
 

@@ -6,17 +6,17 @@ import asyncio
 
 import pytest
 
+from matriarch.backup.postgresql.dump import backup as postgresql_backup
+from matriarch.backup.sqlite import backup as sqlite_backup
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import decode, encode
-from matriarch.engines.postgresql.dump import backup as postgresql_backup
-from matriarch.engines.postgresql.server import Server
-from matriarch.engines.sqlite import backup as sqlite_backup
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
 from matriarch.migrations.drivers.base import Lock
 from matriarch.migrations.rehearsal import Loss, Rehearsal, check_rehearsal, rehearse, restored_copy
 from matriarch.migrations.source import read_migrations
+from matriarch.sql.server import Server
 from tests.migrations.project import Project
 from tests.postgres.backup.bed import KEY, local
 

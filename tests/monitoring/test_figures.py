@@ -45,7 +45,7 @@ CONDITIONS = {
         "FollowsSource": ("False", "NoStream"),
         "PossibleLoss": ("True", "AsyncFailover"),
         "PoolerAvailable": ("False", "NoPod"),
-        "PrimarySlow": ("True", "CpuLimit"),
+        "PrimarySlow": ("True", "CpuLimited"),
         "ReplicasHealthy": ("False", "NoStream"),
         "Shipping": ("False", "ShippingFailed"),
         "Stalled": ("True", "CertificatesUnreadable"),

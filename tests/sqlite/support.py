@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import matriarch
-from matriarch.engines.sqlite.backup import BackupRequest, backup
-from matriarch.engines.sqlite.restore import RestoreRequest, restore
+from matriarch.backup.sqlite.backup import BackupRequest, backup
+from matriarch.backup.sqlite.restore import RestoreRequest, restore
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.crypto.keys import Kek

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql import job_handlers
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql import job_handlers
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, JobSpec, VerifyTask

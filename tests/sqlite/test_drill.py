@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.sqlite.drill import drill
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite.drill import drill
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
 from tests.sqlite.support import NOTES, Project, execute
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.sqlite import in_use
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite import in_use
 from tests.sqlite.support import NOTES, Project, application, crash_after, execute, query
 
 pytestmark = pytest.mark.core
@@ -118,7 +118,7 @@ def test_mode_new_refuses_a_filled_database(tariff: Project) -> None:
 CRASH = """
 import os, sys
 from matriarch.cli.main import main
-from matriarch.engines.sqlite import replace
+from matriarch.backup.sqlite import replace
 left, sync = [int(os.environ["SYNCS"])], replace._sync
 def crashing(path):
     if not left[0]:

@@ -7,11 +7,11 @@ import sqlite3
 
 import pytest
 
+from matriarch.backup.sqlite import tables
 from matriarch.cli.terminal import Exit
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.sqlite import tables
 from matriarch.jobs.spec import TablesTask
 from tests.sqlite.support import NOTES, Project, execute, query
 

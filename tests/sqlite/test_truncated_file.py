@@ -9,7 +9,7 @@ import apsw
 import pytest
 
 from matriarch.common.errors import Corrupt
-from matriarch.engines.sqlite import database
+from matriarch.sql.sqlite import database
 
 
 def random_transaction(application, rng):

@@ -7,12 +7,12 @@ import os
 
 import asyncpg
 
-from matriarch.engines.postgresql.dump.backup import BackupRequest, backup
-from matriarch.engines.postgresql.server import Server
+from matriarch.backup.postgresql.dump.backup import BackupRequest, backup
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
 from matriarch.migrations.deploy import deploy
 from matriarch.migrations.source import MigrationFile, MigrationSource
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import install_tools, local
 from tests.topology.servers import HOST
 

@@ -21,10 +21,10 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.common.sessions import Connection, open_session
 from matriarch.jobs.topology_spec import EngineName, Member, Role, Topology
 from matriarch.postgres.sql import literal
 from matriarch.postgres.standby_names import render_names
+from matriarch.sql.sessions import Connection, open_session
 from matriarch.topology.engine import Engine, Members, Operation, Outcome, load_engine
 from tests.postgres import pgbox
 

@@ -11,8 +11,8 @@ import pytest
 
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.server import Server
 from matriarch.topology.export import run
 from tests.topology.fdw import cluster as fdw
 from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinary_database

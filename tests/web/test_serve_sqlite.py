@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dev.kubectl import wait
-from matriarch.engines.sqlite import backup as engine
+from matriarch.backup.sqlite import backup as engine
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository import names
 from matriarch.repository.crypto.keys import Kek

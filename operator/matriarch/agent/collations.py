@@ -47,7 +47,7 @@ async def primary_blocker(instance: Instance) -> str:
 
 
 async def _rebuild(instance: Instance) -> None:
-    from matriarch.engines.postgresql.upgrade import collations
+    from matriarch.sql.reindex import collations
 
     state, events = instance.collations, EventReporter(instance)
     announced = False
@@ -113,7 +113,7 @@ async def _check_standby(instance: Instance) -> None:
 
 
 async def _scan(instance: Instance) -> None:
-    from matriarch.engines.postgresql.upgrade import collations
+    from matriarch.sql.reindex import collations
 
     server = collations.local_server(instance.server.paths.socket_dir, instance.server.handle.sessions.port)
     try:

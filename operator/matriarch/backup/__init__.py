@@ -1,1 +1,1 @@
-"""`python -m` entry points under their released names. Pods may run images of another release."""
+"""Backup and restore for each database engine."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from matriarch.cli.insights_output import format_findings
 from matriarch.cli.terminal import table
-from matriarch.common.forecast import Forecast, Forecasts, days_text
 from matriarch.common.progress import size
+from matriarch.reports.forecast import Forecast, Forecasts, days_text
 
 _HEAD = ("RESOURCE", "NOW", "LIMIT", "IN 24 H (90% INTERVAL)", "METHOD", "ERROR", "LIMIT REACHED")
 _LEGEND = "METHOD won a back-test of one-day forecasts on this history, and ERROR is its mean error there."

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from matriarch.cli.doctor.check import Area, Check
 from matriarch.cli.terminal import note, printable, show, table
 from matriarch.common.errors import MatriarchError
-from matriarch.common.insights import Finding, Inspection, QueryStats, Report, SkippedCheck, Value
 from matriarch.common.progress import duration, size
 from matriarch.insights.shorten import shorten_all
+from matriarch.reports.insights import Finding, Inspection, QueryStats, Report, SkippedCheck, Value
 
 T = TypeVar("T")
 

@@ -12,11 +12,11 @@ from matriarch.cli.dashboard.backend import ProxiedMonitors
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.standalone.insights import open_source
-from matriarch.common.activity import STATEMENT_ID, Activity, Cancellation, RunningStatement
 from matriarch.common.documents import to_document
 from matriarch.common.progress import duration
 from matriarch.insights.shorten import shorten_all
 from matriarch.kube.client import Object
+from matriarch.reports.activity import STATEMENT_ID, Activity, Cancellation, RunningStatement
 from matriarch.web.kubernetes import activity as cluster_activity
 
 T = TypeVar("T")

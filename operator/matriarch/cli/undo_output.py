@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
 from matriarch.cli.terminal import Exit, note, printable, show, show_json, table
-from matriarch.common.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
+from matriarch.reports.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
 
 
 def show_transactions(listing: TransactionList, as_json: bool) -> None:

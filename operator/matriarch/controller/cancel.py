@@ -9,18 +9,18 @@ from functools import partial
 
 import asyncpg
 
-from matriarch.common.activity import STATEMENT_ID, Cancellation
 from matriarch.common.documents import to_document
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.running_sessions import cancel_statement
 from matriarch.controller import sql
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.kube.cancel_requests import requests_of, write_request
 from matriarch.kube.client import Object
+from matriarch.reports.activity import STATEMENT_ID, Cancellation
 from matriarch.resources.names import is_instance
+from matriarch.sql.running_sessions import cancel_statement
 
 KIND = "StatementCancel"
 QUERY_TIMEOUT = 5.0  # seconds

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import aiohttp
 
-from matriarch.common.audit import Audit
 from matriarch.common.errors import Unavailable
 from matriarch.controller.env import Env
 from matriarch.decide.security.rules import audit_objects
 from matriarch.kube.client import Object
 from matriarch.kube.security_facts import gather_security_facts
 from matriarch.postgres.monitoring import METRICS_PORT
+from matriarch.reports.audit import Audit
 
 _TIMEOUT = aiohttp.ClientTimeout(total=10, connect=2)
 _MAX_RESPONSE = 8 << 20  # bytes

@@ -17,10 +17,10 @@ from matriarch.api.cluster.topology import has_members
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.common.handshake import load_pair
-from matriarch.common.sessions import Connection, ResponseTooLargeError, open_session
 from matriarch.controller.env import Env
 from matriarch.kube.client import Object
 from matriarch.resources import names
+from matriarch.sql.sessions import Connection, ResponseTooLargeError, open_session
 
 SUPERUSER = "postgres"
 MAX_RESPONSE = 16 << 20  # bytes

@@ -1,1 +1,1 @@
-"""Backup and restore for each database engine."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

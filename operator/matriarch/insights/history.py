@@ -24,8 +24,8 @@ from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict, TypeVar
 
-from matriarch.common.insights import History, MetricPoint
 from matriarch.insights.redact import redact
+from matriarch.reports.insights import History, MetricPoint
 
 log = logging.getLogger(__name__)
 _T = TypeVar("_T")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from matriarch.common.activity import Activity, Cancellation, QueryList
-from matriarch.common.insights import History, Inspection, Report, Topic
+from matriarch.reports.activity import Activity, Cancellation, QueryList
+from matriarch.reports.insights import History, Inspection, Report, Topic
 
 if TYPE_CHECKING:
-    from matriarch.common.forecast import Forecasts
+    from matriarch.reports.forecast import Forecasts
 
 
 class Source(Protocol):

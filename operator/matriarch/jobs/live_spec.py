@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.common.undo import RowSample, TransactionList, UndoResult
+from matriarch.reports.undo import RowSample, TransactionList, UndoResult
 
 REPORT_PORT = 7090
 """The loopback port on which an undo Job hands its report to the command that started it."""

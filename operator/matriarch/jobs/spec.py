@@ -41,10 +41,10 @@ from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
 ENVIRONMENT = "MATRIARCH_JOB"
-TLS_FOLDER = "/etc/matriarch/tls"
 KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
@@ -62,26 +62,6 @@ class Exit(enum.IntEnum):
     REFUSED = 20
     CORRUPT = 30
     CANCELLED = 143
-
-
-Prefer = Literal["standby", "primary", "any", "primary-only"]
-"""The preferred server role. `primary-only` is for tasks that need every acknowledged commit: a standby may lag."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerSpec:
-    """How to connect to PostgreSQL.
-
-    Hosts are tried in order. `prefer` ranks them by role, and only `primary-only` excludes any. A backup uses hosts
-    ("orders-ro", "orders-rw") and prefers "standby". A restore uses ("orders-rw",) and the user postgres.
-    """
-
-    hosts: tuple[str, ...]
-    port: int = 5432
-    user: str = "matriarch_backup"
-    database: str = "postgres"  # for the first connection
-    prefer: Prefer = "any"
-    tls: str | None = TLS_FOLDER  # None disables TLS, for manual runs only
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,10 +14,10 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.common.activity import Cancellation
 from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.kube.client import Kube, Object
+from matriarch.reports.activity import Cancellation
 
 PREFIX = "cancel.matriarch.dev/"
 ANSWER_SECONDS = 15.0

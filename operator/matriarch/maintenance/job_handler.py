@@ -13,9 +13,7 @@ from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER
 from matriarch.common.reasons import Reason
-from matriarch.common.sessions import Connection
 from matriarch.decide.maintenance.report import bounded
-from matriarch.engines.postgresql import server as postgresql
 from matriarch.insights.postgresql.server import Server
 from matriarch.jobs.maintenance_spec import CLEANUP_CERTIFICATE, CLEANUP_KEY, PROGRESS_KEY, RESULTS_KEY, MaintainTask
 from matriarch.jobs.result import Result
@@ -26,6 +24,8 @@ from matriarch.maintenance.postgresql import APPLICATION_NAME, PostgresDatabase
 from matriarch.maintenance.runner import Database, Runner
 from matriarch.maintenance.sqlite import SqliteDatabase
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
+from matriarch.sql import server as postgresql
+from matriarch.sql.sessions import Connection
 
 log = logging.getLogger(__name__)
 

@@ -14,16 +14,12 @@ from typing import TypeVar
 
 import asyncpg
 
-from matriarch.common.audit import Audit
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.insights import Inspection
 from matriarch.common.progress import size
-from matriarch.common.sessions import Connection
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.cleanup_findings import hidden_rows
 from matriarch.decide.maintenance.report import TaskResult
-from matriarch.engines.postgresql.server import Session
 from matriarch.insights.postgresql import health_collectors, health_rules
 from matriarch.insights.postgresql.integrity import inspect_integrity
 from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA, Reader, list_databases
@@ -36,6 +32,10 @@ from matriarch.maintenance.postgresql_cleanup import LOCKED, PostgresExpiringTab
 from matriarch.maintenance.postgresql_target import find_target
 from matriarch.postgres.sql import quote
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN, create_login, drop_login
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Inspection
+from matriarch.sql.server import Session
+from matriarch.sql.sessions import Connection
 
 S = TypeVar("S", bound=Connection)
 

@@ -22,12 +22,12 @@ import asyncpg
 from matriarch.decide.maintenance.cascades import Cascade, Reference, find_cascades
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import RowState
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Session
 from matriarch.maintenance.cleanup import Deletion
 from matriarch.maintenance.pace import Pace
 from matriarch.maintenance.postgresql_target import PostgresTarget
 from matriarch.postgres.sql import literal
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Session
 
 ROWS_PER_SCAN = 100_000
 ROWS_PER_PAGE = 100  # an estimate; a page holds at most 291

@@ -8,10 +8,10 @@ from datetime import UTC, date, tzinfo
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
 from matriarch.decide.maintenance.cleanup import Cleanup, find_zone
 from matriarch.decide.maintenance.expiry import PLACEHOLDER_PERIODS, Expiry, RowState, plan_expiry
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 
 CATALOG_TIMEOUT = 60.0  # seconds
 _NUMBERS = ("integer", "bigint", "numeric", "double precision")

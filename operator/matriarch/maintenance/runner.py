@@ -10,14 +10,14 @@ from datetime import datetime
 from functools import partial
 from typing import Protocol
 
-from matriarch.common.audit import Audit
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.common.insights import Finding, Inspection
 from matriarch.common.progress import duration
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.report import TaskResult
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance.pace import OutOfTime, Pace
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Finding, Inspection
 
 log = logging.getLogger(__name__)
 

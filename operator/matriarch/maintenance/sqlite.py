@@ -14,12 +14,9 @@ from typing import TypeVar
 
 import apsw
 
-from matriarch.common.audit import Audit
 from matriarch.common.errors import Refused
-from matriarch.common.insights import Inspection
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.report import TaskResult
-from matriarch.engines.sqlite.database import open_database, table_names
 from matriarch.insights.security.sqlite import audit_sqlite
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.jobs.maintenance_spec import MaintainTask
@@ -27,6 +24,9 @@ from matriarch.maintenance.cleanup import apply_cleanup
 from matriarch.maintenance.pace import Pace
 from matriarch.maintenance.sqlite_cleanup import SqliteExpiringTable, find_target
 from matriarch.postgres.sql import quote
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Inspection
+from matriarch.sql.sqlite.database import open_database, table_names
 
 T = TypeVar("T")
 

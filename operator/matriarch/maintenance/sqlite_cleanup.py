@@ -18,10 +18,10 @@ from matriarch.decide.epoch_units import EpochUnit
 from matriarch.decide.maintenance.cascades import Cascade, Reference, find_cascades
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import Expiry, RowState, classify, plan_expiry
-from matriarch.engines.sqlite.database import table_names
 from matriarch.maintenance.cleanup import Deletion
 from matriarch.maintenance.pace import Pace
 from matriarch.postgres.sql import quote
+from matriarch.sql.sqlite.database import table_names
 
 T = TypeVar("T")
 Key = tuple[Any, ...]

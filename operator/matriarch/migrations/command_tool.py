@@ -21,8 +21,6 @@ import asyncpg
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.migration_paths import EXCHANGE_FOLDER, TOOL_LOGIN_FOLDER
-from matriarch.engines.postgresql.row_security import filtered_tables
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.migration_spec import MigrationOptions
 from matriarch.migrations.comparison.tables import Comparison, open_comparison
 from matriarch.migrations.database import open_database
@@ -32,6 +30,8 @@ from matriarch.migrations.rehearsal import Rehearsal, RehearsedMigration
 from matriarch.migrations.runner import Failure
 from matriarch.postgres.sql import quote
 from matriarch.postgres.temporary_login import TOOL_LOGIN
+from matriarch.sql.row_security import filtered_tables
+from matriarch.sql.server import Server
 
 POLL_INTERVAL = 0.05
 """Seconds between checks for the exit code, and between samples of the locks. A shorter lock can be missed."""

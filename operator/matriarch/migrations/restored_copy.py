@@ -12,17 +12,17 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
+from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.settings import PORT
+from matriarch.backup.postgresql.load.naming import restored_extensions
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
+from matriarch.backup.sqlite.restore import unpack_checked
 from matriarch.common import pki
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.drill.server import TemporaryServer
-from matriarch.engines.postgresql.drill.settings import PORT
-from matriarch.engines.postgresql.load.naming import restored_extensions
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.sqlite.restore import unpack_checked
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.managed_objects import ROW_SECURITY_SCHEMA
 from matriarch.repository.crypto.keys import Kek

@@ -15,14 +15,14 @@ import sys
 import time
 from typing import Any, cast, get_args
 
-from matriarch.common.activity import QUERY_RANGES
 from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.insights import Topic
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.cache import Cached
 from matriarch.monitor.engine import open_engine
 from matriarch.monitor.settings import Settings
+from matriarch.reports.activity import QUERY_RANGES
+from matriarch.reports.insights import Topic
 
 TOPICS: tuple[str, ...] = get_args(Topic)
 QUERY_LISTS = {f"queries-{name}": seconds for name, seconds in QUERY_RANGES.items()}

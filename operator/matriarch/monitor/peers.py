@@ -7,13 +7,13 @@ import logging
 import time
 from urllib.parse import urlencode
 
-from matriarch.common.activity import ACTIVITY_PATH, Activity, RunningStatement, oldest_first
 from matriarch.common.documents import from_document
-from matriarch.common.insights import SkippedCheck
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.http import get_json
 from matriarch.monitor.settings import Settings
 from matriarch.monitor.tls import Certificates
+from matriarch.reports.activity import ACTIVITY_PATH, Activity, RunningStatement, oldest_first
+from matriarch.reports.insights import SkippedCheck
 
 log = logging.getLogger(__name__)
 

@@ -7,11 +7,9 @@ import hmac
 from http import HTTPStatus
 from pathlib import Path
 
-from matriarch.common.activity import ACTIVITY_PATH, QUERIES_PATH, QUERY_RANGES, Activity, QueryList
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.exposition import CONTENT_TYPE
-from matriarch.common.insights import Finding, Report
 from matriarch.insights.history import RETENTION_SECONDS, HistoryStore
 from matriarch.insights.postgresql.long_statements import long_statements
 from matriarch.monitor.analysis import TOPICS, Analyses
@@ -24,6 +22,8 @@ from matriarch.monitor.settings import Settings
 from matriarch.monitor.tls import Certificates
 from matriarch.monitor.volume import add_volume_metrics
 from matriarch.postgres.monitoring import TOKEN_HEADER
+from matriarch.reports.activity import ACTIVITY_PATH, QUERIES_PATH, QUERY_RANGES, Activity, QueryList
+from matriarch.reports.insights import Finding, Report
 
 SCRAPE_MAX_AGE = 1.0  # seconds
 ACTIVITY_MAX_AGE = 0.5  # seconds

@@ -6,10 +6,10 @@ import contextlib
 import struct
 from pathlib import Path
 
+from matriarch.backup.sqlite.pod_volume import maintenance_lock
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Unavailable
 from matriarch.common.exposition import Metrics
-from matriarch.engines.sqlite.pod_volume import maintenance_lock
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.monitor.settings import Settings
 

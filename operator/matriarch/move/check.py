@@ -15,7 +15,6 @@ from functools import partial
 from typing import Any
 
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.server import Server, Session
 from matriarch.move import load, target
 from matriarch.move.column_type import DATETIME_TYPES, ColumnType
 from matriarch.move.columns import convert_column
@@ -29,6 +28,7 @@ from matriarch.move.source import Row, Source
 from matriarch.move.stored_values import find_changed
 from matriarch.move.target import TargetColumn, ValueDigest
 from matriarch.move.values import ConversionError, LargeValue, Value
+from matriarch.sql.server import Server, Session
 
 _BATCH_BYTES = 512 << 10  # A batch costs one round trip for each column that the server parses.
 

@@ -10,7 +10,6 @@ import codecs
 import hashlib
 from collections.abc import Iterator, Sequence
 
-from matriarch.engines.postgresql.server import Session
 from matriarch.move import target
 from matriarch.move.column_type import JSON_TYPES, ColumnType
 from matriarch.move.columns import convert_column
@@ -19,6 +18,7 @@ from matriarch.move.findings import Problem
 from matriarch.move.source import Row
 from matriarch.move.target import ValueDigest
 from matriarch.move.values import ConversionError, LargeValue, invalid_utf8, to_text
+from matriarch.sql.server import Session
 
 # The driver would hold several copies of one large parameter. Settings collect the pieces on the server, and unlike a
 # temporary table they need no privilege.

@@ -16,7 +16,6 @@ import asyncpg
 
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.server import Session
 from matriarch.move.columns import convert_column
 from matriarch.move.copy_format import encode_rows
 from matriarch.move.findings import format_key
@@ -25,6 +24,7 @@ from matriarch.move.plan import TablePlan
 from matriarch.move.source import Source
 from matriarch.move.target import TargetTable
 from matriarch.move.values import LargeValue
+from matriarch.sql.server import Session
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
 BATCH_BYTES = 128 << 10

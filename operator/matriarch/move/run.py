@@ -28,8 +28,6 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import CONNECT_TIMEOUT, Server, Session
 from matriarch.move import load, target
 from matriarch.move.check import Check, TableResult
 from matriarch.move.findings import Findings, Notice, Problem
@@ -37,6 +35,8 @@ from matriarch.move.options import Options
 from matriarch.move.plan import HISTORY_TABLES, TablePlan, plan_move
 from matriarch.move.schema.create import create_schema
 from matriarch.move.source import Source
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import CONNECT_TIMEOUT, Server, Session
 
 _SERVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 _NO_IDLE_TIMEOUT = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'"

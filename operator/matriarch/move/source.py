@@ -17,11 +17,11 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite.database import check_length, interrupt_on
 from matriarch.move.findings import Key
 from matriarch.move.page_check import check_table, check_table_with_placeholders
 from matriarch.move.values import InvalidText, LargeValue, invalid_utf8
 from matriarch.postgres.sql import quote
+from matriarch.sql.sqlite.database import check_length, interrupt_on
 
 Row = tuple[Any, ...]
 

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Server, Session
 from matriarch.move.column_type import ColumnType
 from matriarch.move.copy_format import Checksum
 from matriarch.move.values import ConversionError
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Server, Session
 
 INPUT_ERRORS = (
     asyncpg.DataError,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.engines.postgresql.server import Session
 from matriarch.postgres.sql import quote
+from matriarch.sql.server import Session
 
 GUARD = "matriarch_import_guard"
 USER_SCHEMAS = "(SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$|matriarch_import$)')"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+from matriarch.backup.postgresql.load.extension_steps import preloaded
+from matriarch.backup.postgresql.logical.properties import create_sql, read_properties
+from matriarch.backup.postgresql.subprocesses import tool_version
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.load.extension_steps import preloaded
-from matriarch.engines.postgresql.logical.properties import create_sql, read_properties
-from matriarch.engines.postgresql.subprocesses import tool_version
 from matriarch.online_import import description, guard
 from matriarch.online_import.catalog import USER_RELATION, names, read_tables, relations, user_object
 from matriarch.online_import.check_contents import about, check_contents

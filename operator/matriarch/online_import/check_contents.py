@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import asyncpg
 
-from matriarch.engines.postgresql.logical.fingerprint import LEAVES_CHANGE
+from matriarch.backup.postgresql.logical.fingerprint import LEAVES_CHANGE
 from matriarch.online_import import description
 from matriarch.online_import.catalog import GUARD, USER_RELATION, ImportedTable, names, user_object
 from matriarch.online_import.model import Finding

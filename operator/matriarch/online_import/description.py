@@ -11,10 +11,10 @@ import json
 import re
 from collections.abc import Mapping
 
-from matriarch.engines.postgresql.server import Session
 from matriarch.online_import.catalog import GUARD, USER_RELATION, USER_SCHEMAS, USER_TABLE, names, user_object
 from matriarch.online_import.side import Side
 from matriarch.postgres.sql import literal
+from matriarch.sql.server import Session
 
 Description = dict[str, str]  # the hash of each object's definition, by kind and name
 

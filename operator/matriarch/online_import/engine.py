@@ -12,11 +12,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
+from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.server import NoDatabase, Server
 from matriarch.online_import import guard, initial_copy
 from matriarch.online_import.check import check, check_replication
 from matriarch.online_import.cleanup import clean_up
@@ -42,6 +41,7 @@ from matriarch.online_import.state import ENDED, ImportRun, State, create_state,
 from matriarch.online_import.status import abandoned_changes, read_status
 from matriarch.online_import.switch import settle, switch
 from matriarch.online_import.verify import compare_schemas, timeline, verify
+from matriarch.sql.server import NoDatabase, Server
 
 _SIDES: tuple[SideName, ...] = ("target", "source")
 _NEXT_STEP = {

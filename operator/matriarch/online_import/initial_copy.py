@@ -15,10 +15,9 @@ from typing import Literal
 
 import asyncpg
 
+from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.server import Session
 from matriarch.online_import import description, schema
 from matriarch.online_import.catalog import ImportedTable, names, read_tables
 from matriarch.online_import.model import DIFFERS
@@ -27,6 +26,7 @@ from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.side import together
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.server import Session
 
 BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 

@@ -13,13 +13,13 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.server import Server, Session
 from matriarch.online_import.catalog import names, relations
 from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.server import Server, Session
 
 OWNER_CANNOT_APPLY = """
     relkind = 'r' AND (relrowsecurity AND relforcerowsecurity OR NOT (

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 import asyncpg
 
+from matriarch.backup.postgresql.databases import format_names
+from matriarch.backup.postgresql.logical.properties import read_properties
 from matriarch.common.error_text import safe_error_text
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.logical.properties import read_properties
 from matriarch.online_import.catalog import USER_RELATION, USER_SCHEMAS, names, relations, user_object
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.online_import.side import Side, execute_secret

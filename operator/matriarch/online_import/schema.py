@@ -10,13 +10,12 @@ from typing import Literal
 
 import asyncpg
 
+from matriarch.backup.postgresql.databases import format_names
+from matriarch.backup.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
+from matriarch.backup.postgresql.logical.sql_statements import Statements
+from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
-from matriarch.engines.postgresql.logical.sql_statements import Statements
-from matriarch.engines.postgresql.server import Session
-from matriarch.engines.postgresql.subprocesses import Subprocess
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names, user_object
 from matriarch.online_import.model import FAILED
@@ -24,6 +23,7 @@ from matriarch.online_import.settings import owner_settings, session_defaults
 from matriarch.online_import.side import WORKER, Side
 from matriarch.online_import.state import ImportRun
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.server import Session
 
 Kind = Literal["index", "identity", "other"]
 

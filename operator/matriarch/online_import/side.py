@@ -14,8 +14,8 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.server import Server, Session, restore_parameters
 from matriarch.online_import.model import BUSY, FAILED, OPEN_TRANSACTIONS, SideName
+from matriarch.sql.server import Server, Session, restore_parameters
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from matriarch.engines.postgresql.databases import format_names
+from matriarch.backup.postgresql.databases import format_names
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import COLUMNS, USER_RELATION, names
 from matriarch.online_import.model import DIFFERS, SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress

@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from matriarch.backup.postgresql.databases import format_names
+from matriarch.backup.postgresql.logical.fingerprint import DumpedTable, hash_table
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.logical.fingerprint import DumpedTable, hash_table
-from matriarch.engines.postgresql.server import Session
 from matriarch.online_import import description, guard
 from matriarch.online_import.catalog import ImportedTable, read_tables
 from matriarch.online_import.initial_copy import BEGIN_SNAPSHOT
@@ -22,6 +21,7 @@ from matriarch.online_import.replication import ReplicationLink
 from matriarch.online_import.side import Side, together
 from matriarch.online_import.state import ImportRun
 from matriarch.postgres.sql import literal
+from matriarch.sql.server import Session
 
 _ROUNDS = 5
 _REWRITTEN = "SELECT relfilenode <> pg_relation_filenode(oid) FROM pg_class WHERE oid = $1::text::regclass"

@@ -107,7 +107,7 @@ def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
     """Return the number that stands in for the system identifier, which SQLite does not have.
 
     It is the cluster's own identifier if it has one, and otherwise follows from its UID. All databases outside
-    Kubernetes share one number; `engines/sqlite/identity.py` tells them apart.
+    Kubernetes share one number; `backup/sqlite/identity.py` tells them apart.
     """
     if cluster is None:
         return "0"

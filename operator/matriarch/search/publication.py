@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import literal, quote
 from matriarch.search.config import Source
 from matriarch.search.table import read_table
+from matriarch.sql.sessions import Connection
 
 _SLOT = """
 SELECT active_pid, invalidation_reason IS NOT NULL AS is_lost, database = current_database() AS is_local,

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 import asyncpg
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import literal, quote
 from matriarch.search.config import Source
 from matriarch.search.pgoutput import Key, UnusableSlot
 from matriarch.search.table import Table
+from matriarch.sql.sessions import Connection
 
 BATCH_ROWS = 1024
 BATCH_BYTES = 8 << 20

@@ -6,9 +6,9 @@ import hashlib
 from dataclasses import dataclass
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.search.config import Source
 from matriarch.search.mappings import Fields, field_type
+from matriarch.sql.sessions import Connection
 
 # pg_partition_tree() would lock the partitions, and so wait for a migration.
 _TABLE = """

@@ -18,7 +18,6 @@ from pathlib import Path
 import asyncpg
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection, open_session
 from matriarch.postgres.sql import literal
 from matriarch.search.config import COPYING, DELETED, STARTING, STREAMING, Config, Report
 from matriarch.search.index import Index, State
@@ -28,6 +27,7 @@ from matriarch.search.rows import QUERY_TIMEOUT, TEXT_FORMAT, Rows, key_of
 from matriarch.search.stream import Stream, open_stream
 from matriarch.search.table import Table, read_fields, read_table
 from matriarch.search.target import open_target
+from matriarch.sql.sessions import Connection, open_session
 
 BATCH_DELAY = 0.2  # seconds for which changes are collected
 CHECK_INTERVAL = 1.0

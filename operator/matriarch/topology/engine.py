@@ -13,8 +13,8 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, cast
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import EngineName, Member, Role, Topology
+from matriarch.sql.sessions import Connection
 
 
 class Connector(Protocol):

@@ -7,9 +7,9 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SUPERUSER_FOLDER
-from matriarch.common.sessions import Connection, open_session
 from matriarch.common.x509 import relax_x509_checks
 from matriarch.jobs.topology_spec import Member, Topology
+from matriarch.sql.sessions import Connection, open_session
 from matriarch.topology.engine import Members
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import difflib
 from collections.abc import Collection, Sequence
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Problem
 
 _MOST_NAMED = 10

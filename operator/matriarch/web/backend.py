@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
-from matriarch.common.activity import Activity, Cancellation, QueryList
-from matriarch.common.forecast import Forecasts
-from matriarch.common.insights import History, Inspection, Report, Topic
+from matriarch.reports.activity import Activity, Cancellation, QueryList
+from matriarch.reports.forecast import Forecasts
+from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.web import models
 from matriarch.web.requests import ResourceRequest
 

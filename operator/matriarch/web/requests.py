@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from matriarch.common.activity import STATEMENT_ID
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
+from matriarch.reports.activity import STATEMENT_ID
 from matriarch.resources import names
 
 API = "matriarch.dev/v1alpha1"

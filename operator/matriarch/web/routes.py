@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, get_args
 
-from matriarch.common import activity, forecast, insights
+from matriarch.reports import activity, forecast, insights
 from matriarch.web import models
 from matriarch.web.requests import ACTIONS, CANCEL, NODE, WHERE, Field
 

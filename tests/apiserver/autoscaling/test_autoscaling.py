@@ -7,9 +7,9 @@ import json
 import pytest
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import History, MetricPoint
 from matriarch.controller.autoscaling import reconcile
 from matriarch.controller.queue import Key
+from matriarch.reports.insights import History, MetricPoint
 from tests.apiserver.cluster_world import cluster_world
 
 __all__ = ["cluster_world"]

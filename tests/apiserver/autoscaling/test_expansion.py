@@ -5,8 +5,8 @@ import pytest
 from matriarch.cli.doctor.replication import check_replication
 from matriarch.cli.kubernetes.doctor import replication_facts
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import History, MetricPoint
 from matriarch.controller.autoscaling import reconcile
+from matriarch.reports.insights import History, MetricPoint
 from tests.apiserver.cluster_world import cluster_world
 
 __all__ = ["cluster_world"]

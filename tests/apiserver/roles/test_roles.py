@@ -10,12 +10,12 @@ import pytest
 from bench.security import CATALOG_VERSIONS
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import SETTINGS
 from matriarch.controller import sql
 from matriarch.controller.queue import Key
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_cluster_roles
 from matriarch.postgres.sql import quote
 from matriarch.resources import secrets
+from matriarch.sql.sessions import SETTINGS
 from tests.apiserver.backup_world import Dying, condition, events
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 

@@ -8,7 +8,6 @@ from bench.security import CATALOG_VERSIONS
 from matriarch.api.search import RECOPY
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import SETTINGS
 from matriarch.controller import sql
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
@@ -16,6 +15,7 @@ from matriarch.controller.search.reconcile import reconcile_search_index
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss
 from matriarch.decide.ha.member import Member
+from matriarch.sql.sessions import SETTINGS
 from tests.apiserver.backup_world import condition, events
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 

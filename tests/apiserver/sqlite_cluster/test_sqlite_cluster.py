@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.sqlite.pod import StatusServer
+from matriarch.backup.sqlite.pod_monitor import Monitor
+from matriarch.backup.sqlite.pod_volume import create_database
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.queue import Key
-from matriarch.engines.sqlite.pod import StatusServer
-from matriarch.engines.sqlite.pod_monitor import Monitor
-from matriarch.engines.sqlite.pod_volume import create_database
 from matriarch.kube.errors import Invalid
 from tests.apiserver.backup_world import IMAGE, World, condition
 from tests.apiserver.sqlite_world import SPEC, create, get, reconcile, start_pod

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.sqlite.litestream.config import shipping_config
 from matriarch.common.jsonclass import decode
-from matriarch.engines.sqlite.litestream.config import shipping_config
 from matriarch.jobs.litestream import SPEC_VARIABLE, ShippingSpec
 from tests.apiserver.backup_world import S3, World, condition
 from tests.apiserver.sqlite_world import create, get, reconcile

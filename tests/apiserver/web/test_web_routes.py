@@ -18,16 +18,16 @@ from aiohttp.test_utils import TestClient, TestServer
 from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from matriarch.common import pki
-from matriarch.common.activity import Activity, ListedQuery, QueryList, RunningStatement
 from matriarch.common.documents import to_document
-from matriarch.common.forecast import Forecasts
-from matriarch.common.insights import History, Inspection, MetricPoint, QueryStats, Report
 from matriarch.controller import cancel
 from matriarch.controller.queue import Key
 from matriarch.kube import cancel_requests
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection
 from matriarch.postgres.monitoring import TOKEN_HEADER
+from matriarch.reports.activity import Activity, ListedQuery, QueryList, RunningStatement
+from matriarch.reports.forecast import Forecasts
+from matriarch.reports.insights import History, Inspection, MetricPoint, QueryStats, Report
 from matriarch.resources import names
 from matriarch.web.api import application
 from matriarch.web.kubernetes.backend import Kubernetes

@@ -14,9 +14,9 @@ from urllib.parse import unquote
 import pytest
 
 from matriarch.common.documents import to_document
-from matriarch.common.forecast import Forecasts
-from matriarch.common.insights import Finding, History, Inspection, MetricPoint, Report
 from matriarch.postgres.monitoring import TOKEN_HEADER
+from matriarch.reports.forecast import Forecasts
+from matriarch.reports.insights import Finding, History, Inspection, MetricPoint, Report
 from tests.insights.health.cli import doctor, document, matriarch
 
 RESOURCES = "/apis/matriarch.dev/v1alpha1/namespaces/prod"

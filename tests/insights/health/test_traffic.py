@@ -6,9 +6,9 @@ import pytest
 
 from matriarch.cli.serve.postgresql import PostgresDatabase
 from matriarch.cli.standalone.insights import postgresql_server
-from matriarch.engines.postgresql.server import Server
 from matriarch.insights.history import DAY, HOUR
 from matriarch.insights.postgresql.source import PostgresSource
+from matriarch.sql.server import Server
 from tests.insights.health.cli import matriarch
 from tests.insights.workload_server import Postgres
 

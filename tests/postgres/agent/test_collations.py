@@ -16,9 +16,9 @@ import pytest
 from matriarch.agent import collations as agent_collations
 from matriarch.agent.events import EventReporter
 from matriarch.agent.status import instance_status
-from matriarch.engines.postgresql.upgrade import collations
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.sql.reindex import collations
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.conftest import short_folder, tools
 from tests.postgres.backup.physbed import physical_backup

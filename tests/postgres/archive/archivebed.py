@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
 from matriarch.repository.stores.base import Store

@@ -6,7 +6,7 @@ import signal
 import time
 from pathlib import Path
 
-from matriarch.engines.postgresql.wal_archive.names import parse
+from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import (
     Archiver,

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.engines.postgresql.wal_archive.archiver import Archiver
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.backup.postgresql.wal_archive.archiver import Archiver
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 from tests.postgres.backup.bed import CLUSTER, KEY, local

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive import expire
+from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.decide.backup import wal_retention
 from matriarch.decide.backup.wal_retention import Step
-from matriarch.engines.postgresql.wal_archive import expire
-from matriarch.engines.postgresql.wal_archive.listing import read_listing
-from matriarch.engines.postgresql.wal_archive.restorable import restorable
 from matriarch.postgres.lsn import format_lsn, segment_name
 from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec

@@ -13,7 +13,7 @@ import pytest
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
-from matriarch.engines.postgresql.wal_archive.names import parse
+from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, load, ready, wait
 from tests.postgres.backup.bed import Postgres, s3_spec

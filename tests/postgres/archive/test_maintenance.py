@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.wal_archive import maintenance
+from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.decide.backup import sharing, wal_retention
 from matriarch.decide.restore import wal_gaps
-from matriarch.engines.postgresql.wal_archive import maintenance
-from matriarch.engines.postgresql.wal_archive.listing import read_listing
-from matriarch.engines.postgresql.wal_archive.restorable import restorable
 from matriarch.jobs.result import MaintenanceResult
 from matriarch.jobs.spec import MaintenanceTask
 from matriarch.repository import catalog, expire

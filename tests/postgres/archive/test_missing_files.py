@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive.restorable import read_archive, require_route, restorable
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.restore.pitr import Target
-from matriarch.engines.postgresql.wal_archive.restorable import read_archive, require_route, restorable
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres

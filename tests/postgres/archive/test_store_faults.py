@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.names import WalName
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.s3 import S3

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.recovery import job_handlers
+from matriarch.backup.postgresql.recovery import plan as recovery_plan
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.recovery import job_handlers
-from matriarch.engines.postgresql.recovery import plan as recovery_plan
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.repository.spec import LocalStore, StoreSpec

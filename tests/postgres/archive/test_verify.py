@@ -15,9 +15,9 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.dump import large_tables
+from matriarch.backup.postgresql.wal_archive import key_rotation
 from matriarch.cli.main import app
-from matriarch.engines.postgresql.dump import large_tables
-from matriarch.engines.postgresql.wal_archive import key_rotation
 from matriarch.repository import lineage, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec

@@ -22,11 +22,10 @@ from typing import Any, ClassVar, TypeVar
 
 import asyncpg
 
+from matriarch.backup.postgresql.dump import backup
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import backup
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
@@ -36,6 +35,7 @@ from matriarch.repository.spec import ClusterIdentity, LocalStore, S3Store
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
+from matriarch.sql.server import Server
 from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from dev import azurite
 from dev import gcs as gcs_server
 from dev import s3 as s3_server
 from dev.rootfs import Rootfs
-from matriarch.engines.postgresql.dump import large_tables
+from matriarch.backup.postgresql.dump import large_tables
 from matriarch.postgres.sql import quote
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make_backup

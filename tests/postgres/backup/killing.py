@@ -33,13 +33,14 @@ from dev import rootfs
 from dev import s3 as s3_server
 from dev.host import PROJECT
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.recovery import unpacking
-from matriarch.engines.postgresql.wal_archive.names import parse
 from matriarch.jobs.result import Result
-from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.jobs.spec import BackupTask, JobSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, manifest_reader, names
 from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec

@@ -14,10 +14,10 @@ from typing import Any
 
 import asyncpg
 
+from matriarch.backup.postgresql.basebackup import backup
+from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
+from matriarch.backup.postgresql.recovery import restore
 from matriarch.decide.restore.pitr import Target
-from matriarch.engines.postgresql.basebackup import backup
-from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.engines.postgresql.recovery import restore
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store

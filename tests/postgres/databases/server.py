@@ -10,11 +10,11 @@ import asyncpg
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.database import Database
-from matriarch.common.sessions import SETTINGS
 from matriarch.controller.database.apply import apply_database
 from matriarch.controller.database.spec import desired_database
 from matriarch.decide.database.desired import spec_problems
 from matriarch.decide.database.report import Outcome, overall_verdict
+from matriarch.sql.sessions import SETTINGS
 from tests.api_manifests import manifest
 from tests.postgres.backup.bed import Postgres, in_loop
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
 from matriarch.decide.maintenance.cleanup import parse_cleanup
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.spec import RestoreTask
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.migrations.drivers.base import Lock
 from matriarch.migrations.rehearsal import Loss
 from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.sql.server import Server
 from tests.maintenance.support import run
 from tests.migrations.project import Project
 from tests.migrations.test_rehearsal import back_up_and_rehearse

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import open_session
 from matriarch.controller import sql
+from matriarch.sql.sessions import open_session
 
 pytestmark = [pytest.mark.core, pytest.mark.timeout(120)]
 

@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.drill import checks
+from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
+from matriarch.backup.postgresql.wal_archive.restorable import choose_backup, read_archive
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST
-from matriarch.engines.postgresql.drill import checks
-from matriarch.engines.postgresql.drill.server import TemporaryServer
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.postgresql.wal_archive.restorable import choose_backup, read_archive
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import RestoreTask

@@ -247,7 +247,7 @@ def test_only_indexes_that_are_known_to_be_safe_are_kept(volume):
 def test_the_manuals_query_repairs_an_upgrade_that_kept_the_indexes(volume):
     volume.sql(INDEXES)
     script = (
-        "import asyncio; from pathlib import Path; from matriarch.engines.postgresql.upgrade import pg_upgrade as p; "
+        "import asyncio; from pathlib import Path; from matriarch.major_upgrade import pg_upgrade as p; "
         "p.rebuild_affected_indexes = lambda _: asyncio.sleep(0); "
         f"asyncio.run(p.upgrade_copy(Path('{VOLUME}/pgdata'), 17, Path('{VOLUME}/{NEW}'), 18))"
     )

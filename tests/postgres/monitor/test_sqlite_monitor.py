@@ -7,9 +7,9 @@ import sqlite3
 
 import pytest
 
+from matriarch.backup.sqlite.in_use import require_unused
+from matriarch.backup.sqlite.pod_volume import create_database, maintenance_lock
 from matriarch.common.cancellation import StopFlag
-from matriarch.engines.sqlite.in_use import require_unused
-from matriarch.engines.sqlite.pod_volume import create_database, maintenance_lock
 from matriarch.postgres.monitoring import MonitorConfig
 from tests.postgres.monitor.monitored import Monitor, free_port
 

@@ -6,11 +6,11 @@ import contextlib
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from matriarch.engines.postgresql.server import Server
 from matriarch.move import target
 from matriarch.move.conversion import converter_for
 from matriarch.move.copy_format import encode_rows
 from matriarch.move.values import ConversionError
+from matriarch.sql.server import Server
 
 TYPES = (
     "text", "varchar(3)", "char(3)", "boolean", "smallint", "bigint", "bytea", "numeric", "numeric(65,30)",

@@ -22,10 +22,10 @@ import pytest
 
 from dev.ports import free_port
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.server import Server
 from matriarch.online_import.engine import Importer
 from matriarch.online_import.model import Options, Router
 from matriarch.online_import.side import DRIVER_ERRORS
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import Postgres
 
 PASSWORD = "s3cret-of-the-tests"

@@ -16,8 +16,8 @@ import pytest
 from dev import catalogue as generator
 from dev import images, rootfs, start_check
 from dev.host import PROJECT
+from matriarch.backup.postgresql.dump import large_tables
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.dump import large_tables
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
 from matriarch.postgres.version import IMAGE_EXTENSIONS, MAJOR_VERSIONS, MajorVersion

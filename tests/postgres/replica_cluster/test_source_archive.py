@@ -19,13 +19,13 @@ from dev.s3 import S3Server
 from matriarch.agent.config import ArchiveSettings, ReplicaConfig
 from matriarch.agent.replica_cluster import source_archive
 from matriarch.agent.volume import archiving
-from matriarch.engines.postgresql.basebackup import backup
-from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.engines.postgresql.server import Server
+from matriarch.backup.postgresql.basebackup import backup
+from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, s3_spec
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually

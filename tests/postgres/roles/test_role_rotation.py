@@ -6,9 +6,9 @@ import contextlib
 import asyncpg
 import pytest
 
-from matriarch.common.sessions import SETTINGS
 from matriarch.controller.role.server import Outcome, apply_roles
 from matriarch.decide.role.facts import Credentials, DesiredRole
+from matriarch.sql.sessions import SETTINGS
 from tests.postgres.pgpooler import pair, pooler, service
 
 __all__ = ["pair", "pooler", "service"]

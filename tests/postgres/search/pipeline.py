@@ -20,10 +20,10 @@ import asyncpg
 from dev.opensearch import OpenSearch
 from dev.ports import free_port
 from matriarch.common.documents import from_document, to_document
-from matriarch.common.sessions import SETTINGS
 from matriarch.search import publication
 from matriarch.search.config import Config, Report, Source
 from matriarch.search.mappings import mapped_types
+from matriarch.sql.sessions import SETTINGS
 from tests.postgres.pgbox import Member
 
 ITEMS = """

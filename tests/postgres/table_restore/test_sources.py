@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.engines.postgresql.dump import large_tables
+from matriarch.backup.postgresql.dump import large_tables
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
-from matriarch.jobs.spec import JobSpec, RecoveryTarget, ServerSpec, TablesTask
+from matriarch.jobs.spec import JobSpec, RecoveryTarget, TablesTask
+from matriarch.postgres.server_spec import ServerSpec
 from tests.insights.health.cli import document, matriarch
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.tables.catalog import select_tables
+from matriarch.backup.postgresql.tables.transfer import TableTransfer
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.tables.catalog import select_tables
-from matriarch.engines.postgresql.tables.transfer import TableTransfer
 from matriarch.jobs.spec import TablesTask
 from tests.postgres.backup.bed import Postgres, in_loop
 

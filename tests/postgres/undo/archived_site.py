@@ -10,9 +10,9 @@ from pathlib import Path
 
 import asyncpg
 
-from matriarch.engines.postgresql.drill.recovered import RecoverySource
-from matriarch.engines.postgresql.undo import run
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.undo import run
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import KEY, Postgres, in_loop
 from tests.postgres.backup.physbed import physical_backup

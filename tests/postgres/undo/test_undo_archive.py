@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 
 import pytest
 
+from matriarch.backup.postgresql.recovery import restore
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.recovery import restore
-from matriarch.engines.postgresql.undo import run
+from matriarch.undo import run
 from tests.postgres.backup.bed import in_loop
 from tests.postgres.undo.archived_site import Site
 

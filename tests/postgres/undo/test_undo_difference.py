@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.undo import ranking
+from matriarch.undo import ranking
 from tests.postgres.pgbox import POSTGRES_VERSION
 from tests.postgres.undo.archived_site import XID
 

@@ -11,9 +11,9 @@ import pytest
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.database import apply
-from matriarch.engines.postgresql.server import Session
-from matriarch.engines.postgresql.undo import run
-from matriarch.engines.postgresql.undo.revert import transaction
+from matriarch.sql.server import Session
+from matriarch.undo import run
+from matriarch.undo.revert import transaction
 from tests.postgres.archive.archivebed import wait
 
 pytestmark = pytest.mark.timeout(240)

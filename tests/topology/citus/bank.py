@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import asyncpg
 import pytest
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 IMAGE_VARIABLE = "MATRIARCH_CITUS_IMAGE"
 ACCOUNTS, BALANCE = 200, 1000

@@ -8,9 +8,9 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed
+from matriarch.sql.sessions import Connection
 from tests.topology.citus.cluster import CitusServers
 
 SCHEMA = """

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from matriarch.backup.postgresql.dump import large_tables
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import large_tables
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.server import Server
 from matriarch.topology.export.run import export
 from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinary_database
 

@@ -12,9 +12,9 @@ import yaml
 
 from dev.codepal.schema import MIGRATIONS, NEXT_RELEASE
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed
+from matriarch.sql.server import Session
 from matriarch.topology.engine import Operation
 from tests.topology.pglogical.helpers import EVENTS, migrate, migrate_folder, rows, start, writing
 from tests.topology.servers import Killed, Servers

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from matriarch.common.sessions import open_session
+from matriarch.sql.sessions import open_session
 from tests.topology.pglogical.helpers import EVENTS, migrate, writing
 from tests.topology.servers import HOST, Servers
 

@@ -50,7 +50,7 @@ def test_a_server_is_connected_to() -> None:
     code = """
 from unittest import mock
 import asyncpg
-from matriarch.engines.postgresql.server import Session
+from matriarch.sql.server import Session
 
 with socket.socket() as sock, mock.patch.object(asyncpg.Connection, "__init__", lambda *_, **__: None):
     Session(None, mock.Mock(get_extra_info=lambda _: sock))

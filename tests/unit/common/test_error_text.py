@@ -7,9 +7,9 @@ from pathlib import Path
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.error_text import safe_error_text
-from matriarch.engines.postgresql.subprocesses import Subprocess
 
 COMPLAINS = r"""#!/bin/sh
 cat >&2 <<END

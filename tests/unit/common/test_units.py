@@ -5,7 +5,7 @@ import pytest
 from matriarch.api.cluster.objectives import Objectives, seconds
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.units import parse_duration, parse_size
-from matriarch.engines.postgresql.url import parse_url
+from matriarch.sql.url import parse_url
 
 
 @pytest.mark.parametrize(("text", "size"), [("1.5Gi", 3 << 29), ("1e10", 10**10), (7, 7), ("1GB", None), ("-1", None)])

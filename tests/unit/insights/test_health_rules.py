@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.common.activity import RunningStatement
 from matriarch.insights.postgresql import health_rules as rules
 from matriarch.insights.postgresql.health_facts import (
     DatabaseAge,
@@ -13,6 +12,7 @@ from matriarch.insights.postgresql.health_facts import (
     PreparedTransaction,
     SequenceUse,
 )
+from matriarch.reports.activity import RunningStatement
 
 
 def severities(findings) -> list[str]:

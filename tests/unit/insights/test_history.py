@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from matriarch.common.insights import MetricPoint
 from matriarch.insights.history import DAY, HOUR, Counters, HistoryStore, Snapshot, StatementText
+from matriarch.reports.insights import MetricPoint
 
 START = 20_000 * DAY
 KEY = ("app", "1")

@@ -5,9 +5,9 @@ import time
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive.key_rotation import rotate
+from matriarch.backup.postgresql.wal_archive.point_records import expire_records, list_records
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.wal_archive.key_rotation import rotate
-from matriarch.engines.postgresql.wal_archive.point_records import expire_records, list_records
 from matriarch.jobs.locate_spec import LocateTask
 from matriarch.repository.catalog import read_catalog
 from matriarch.repository.crypto.keys import Kek

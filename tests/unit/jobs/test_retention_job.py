@@ -14,12 +14,13 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql import job_handlers
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql import job_handlers
 from matriarch.jobs import runner
 from matriarch.jobs.result import Exit, exit_code
-from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.jobs.spec import BackupTask, JobSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, ownership
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, Retention, StoreSpec

@@ -15,6 +15,7 @@ from matriarch.jobs import result as job_result
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import spec as repository_spec
 
 SPEC = JobSpec(
@@ -24,7 +25,7 @@ SPEC = JobSpec(
         s3=repository_spec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")
     ),
     keys=("orders-backup-key",),
-    server=job_spec.ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
+    server=ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
     backup=job_spec.BackupTask(schedule="nightly"),
     report=job_spec.ProgressTarget(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
 )

@@ -12,6 +12,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from matriarch.backup.postgresql.basebackup.file_map import Pack
+from matriarch.backup.postgresql.basebackup.objects import DamagedObject, Sealing, read_object
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.logical import fingerprint
+from matriarch.backup.postgresql.logical.fingerprint import Difference
+from matriarch.backup.postgresql.wal_archive.names import parse
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.standalone.backups import listing, recovery_window
 from matriarch.cli.terminal import Exit
 from matriarch.common import pki
@@ -23,13 +30,6 @@ from matriarch.controller.cluster import actions
 from matriarch.decide.cluster.actions import BeginSwitchover
 from matriarch.decide.cluster.facts import SavedState, Switchover
 from matriarch.decide.restore.recovery_window import BaseBackup, Segment, recovery
-from matriarch.engines.postgresql.basebackup.file_map import Pack
-from matriarch.engines.postgresql.basebackup.objects import DamagedObject, Sealing, read_object
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.logical import fingerprint
-from matriarch.engines.postgresql.logical.fingerprint import Difference
-from matriarch.engines.postgresql.wal_archive.names import parse
-from matriarch.engines.postgresql.wal_archive.restorable import Restorable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import ORIGIN, add, store

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.dump import backup
+from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.dump import backup
-from matriarch.engines.postgresql.wal_archive.maintenance import maintain_store
 from matriarch.jobs.spec import BackupTask, MaintenanceTask
 from matriarch.repository import catalog, expire, integrity, manifest_reader, names, ownership
 from matriarch.repository.crypto.format import canonical

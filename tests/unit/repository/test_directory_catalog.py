@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.engines.postgresql.dump import directory_objects
+from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.repository import catalog, expire, names, ownership
 from matriarch.repository.completion import discard
 from matriarch.repository.manifest import FullManifest, object_context, write

@@ -21,6 +21,8 @@ from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.backup.postgresql.wal_archive import main as archive_main
+from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.cli.standalone.context import parse_store
 from matriarch.controller.backup import archive_key, store
 from matriarch.controller.backup.store import StoreLocation
@@ -30,8 +32,6 @@ from matriarch.decide.backup.archive_health import condition
 from matriarch.decide.cluster.actions import Apply, CreatePod, Plan
 from matriarch.decide.cluster.facts import Archive, Ref, SavedState
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.engines.postgresql.wal_archive import main as archive_main
-from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.postgres.config.settings import Archive as Mode
 from matriarch.postgres.config.settings import ServerSettings, render_main
 from matriarch.repository.spec import (

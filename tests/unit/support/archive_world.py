@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Unavailable
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.names import WalName, parse
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity

@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from matriarch.backup.postgresql.recovery import locate
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.point_records import name_of
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.jsonclass import encode
-from matriarch.engines.postgresql.recovery import locate
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.point_records import name_of
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.jobs.locate_spec import LocateTask, MemberPosition, PointRecord
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from matriarch.engines import predecessors
+from matriarch.backup import predecessors
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive.key_rotation import add_slot
 from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.engines.postgresql.wal_archive.key_rotation import add_slot
 from matriarch.repository import catalog, failed_checks, names, ownership
 from matriarch.repository.crypto.format import SUITE
 from matriarch.repository.crypto.keys import Dek, Kek

@@ -17,10 +17,10 @@ import asyncpg
 
 from matriarch.agent.pooler.console import Console
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.remote_url import PUBLIC_CAS, Remote, parse_remote
 from matriarch.postgres.config.pgbouncer import RELAY_PORT, SET_READ_ONLY, render_relay
 from matriarch.postgres.import_route import Route
 from matriarch.postgres.sql import quote
+from matriarch.sql.remote_url import PUBLIC_CAS, Remote, parse_remote
 
 START_TIMEOUT = 10.0  # seconds
 LOGIN_TIMEOUT = 5.0

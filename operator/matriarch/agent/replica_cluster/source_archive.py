@@ -1,7 +1,7 @@
 """Read the source's WAL archive on a designated primary: run the reader, track its reports, and clone from backups.
 
 The reader is the archiver program in mode `follow`. It is a separate process for the same reasons as the archiver
-(`engines/postgresql/wal_archive/main.py`). PostgreSQL fetches WAL from it through `restore_command`.
+(`backup/postgresql/wal_archive/main.py`). PostgreSQL fetches WAL from it through `restore_command`.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.postgres.handle import DISK
 from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.archiving import config_for
+from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.report import FollowerReport
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.jsonclass import decode
 from matriarch.decide.replica_cluster import archive_follower
 from matriarch.decide.replica_cluster.source import SourceStatus, reclone_instructions, verdict
-from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
-from matriarch.engines.postgresql.wal_archive.report import FollowerReport
 from matriarch.postgres.timeline import Switch
 
 log = logging.getLogger(__name__)

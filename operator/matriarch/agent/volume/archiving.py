@@ -1,6 +1,6 @@
 """Run the WAL archiver process, inform it whether this member holds the Lease, and record its status.
 
-`engines/postgresql/wal_archive/main.py` explains why the archiver is a separate process. Only this module talks to it.
+`backup/postgresql/wal_archive/main.py` explains why the archiver is a separate process. Only this module talks to it.
 The main loop and elections depend on neither the archiver nor the store.
 """
 
@@ -19,9 +19,9 @@ from typing import Any
 from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.ticks import sleep_aligned
+from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
 from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster import token as tokens
-from matriarch.engines.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
 from matriarch.postgres.lsn import segment_name
 from matriarch.repository.spec import (
     AzureStore,

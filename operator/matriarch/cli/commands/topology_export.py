@@ -24,7 +24,7 @@ def export(
     either all rows are copied or none. The source is not changed.
     """
     from matriarch.common.progress import ProgressTracker
-    from matriarch.engines.postgresql.server import Server
+    from matriarch.sql.server import Server
     from matriarch.topology.export import run
 
     tracker, as_json = ProgressTracker(), wants_json(output)

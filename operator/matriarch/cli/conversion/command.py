@@ -21,10 +21,10 @@ from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import Exit, note, printable, show, show_json
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection, open_session
-from matriarch.engines.postgresql.server import Server
 from matriarch.kube.client import Object
 from matriarch.resources.members import PARENT_LABEL, members
+from matriarch.sql.server import Server
+from matriarch.sql.sessions import Connection, open_session
 
 TIME_LIMIT = 300.0  # seconds for reading the catalog
 _INTERRUPTED = "nothing was changed"

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from typing import cast
 
 from matriarch.cli.terminal import usage
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import EngineName, Table, Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from matriarch.cli.doctor.check import Check, Problem, or_pass
-from matriarch.common.insights import Finding, MetricPoint, Report
 from matriarch.common.progress import size
+from matriarch.reports.insights import Finding, MetricPoint, Report
 
 MAX_LISTED = 5  # findings per check
 LOW_SPACE_SHARE, LOW_SPACE_BYTES = 0.1, 10 << 30  # Free space is low if it is below both.

@@ -18,17 +18,17 @@ from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable
 from matriarch.common import pki
-from matriarch.common.audit import Audit
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.handshake import load_pair
-from matriarch.common.sessions import Connection, open_session
 from matriarch.decide.security.admission import BINDING_LABELS, secret_policy_findings
 from matriarch.decide.security.pooler import pods_without_reset
 from matriarch.decide.security.rules import audit_objects
 from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.security_facts import gather_security_facts
+from matriarch.reports.audit import Audit
 from matriarch.resources import names
+from matriarch.sql.sessions import Connection, open_session
 
 _SUPERUSER = "postgres"
 _CERTIFICATE_LIFE = timedelta(hours=1)

@@ -15,11 +15,11 @@ from matriarch.cli.kubernetes.cluster import call, get_current_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.forecast import FORECAST_PATH, Forecasts
-from matriarch.common.insights import History, Inspection, Report, Topic
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
+from matriarch.reports.forecast import FORECAST_PATH, Forecasts
+from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.resources.members import owner_of
 from matriarch.resources.names import insights_secret
 

@@ -14,12 +14,12 @@ from matriarch.cli.recover.context import MANAGER, POLL_SECONDS, Context, done
 from matriarch.cli.recover.diagnose import BEFORE_ISOLATION, REJECT_CLIENTS, client_access
 from matriarch.cli.recover.sessions import superuser_session
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Step
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
+from matriarch.sql.sessions import Connection
 
 _LOCK_TIMEOUT = 90.0  # seconds
 _AGENT_PORT = 7443  # requires a client certificate, so the operator's namespace need not be known

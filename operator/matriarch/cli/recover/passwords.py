@@ -16,7 +16,6 @@ from matriarch.cli.recover.isolation import end_client_sessions
 from matriarch.cli.recover.sessions import superuser_session
 from matriarch.common import pki
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Step
 from matriarch.kube.client import Object
@@ -24,6 +23,7 @@ from matriarch.kube.errors import Forbidden, NotFound
 from matriarch.postgres.scram import verifier
 from matriarch.postgres.sql import literal, quote
 from matriarch.resources import names
+from matriarch.sql.sessions import Connection
 
 _KEY = "passwords.json"  # role names are not valid as keys of a Secret
 # A role that cannot log in is included, because it could be enabled again.

@@ -9,11 +9,11 @@ from matriarch.cli.recover.context import Context, StepFailed, done
 from matriarch.cli.recover.sessions import superuser_session
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.decide.recover.outcome import StepResult, restore_loss
 from matriarch.decide.recover.steps import Step
 from matriarch.insights.postgresql.relation_check import check_relations
 from matriarch.kube.client import Object
+from matriarch.sql.sessions import Connection
 
 _PROGRESS_SECONDS = 10.0
 _DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> 'template1'"

@@ -14,8 +14,8 @@ from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.common.handshake import load_pair
-from matriarch.common.sessions import Connection, open_session
 from matriarch.resources import names
+from matriarch.sql.sessions import Connection, open_session
 
 _CERTIFICATE_LIFE = timedelta(hours=1)
 

@@ -19,14 +19,14 @@ from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
-from matriarch.common.activity import QUERY_RANGES, Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.forecast import Forecasts
-from matriarch.common.insights import History, Inspection, Report, Topic
 from matriarch.insights.source import Source
 from matriarch.migrations.database import open_database
 from matriarch.migrations.plan import read_plan
 from matriarch.migrations.source import read_migrations
+from matriarch.reports.activity import QUERY_RANGES, Activity, Cancellation, QueryList, sqlite_has_no_activity
+from matriarch.reports.forecast import Forecasts
+from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.web import models
 from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.requests import ResourceRequest

@@ -10,16 +10,16 @@ from typing import Any
 
 import asyncpg
 
+from matriarch.backup.postgresql.dump import backup
+from matriarch.backup.postgresql.load import created_roles, restore
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.dump import backup
-from matriarch.engines.postgresql.load import created_roles, restore
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.sql.server import Server
 from matriarch.web import models
 
 PROBE_TIMEOUT = 5.0  # seconds

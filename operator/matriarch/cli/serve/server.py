@@ -59,7 +59,7 @@ def _open_database(url: str) -> Database:
 
         return SqliteDatabase(sqlite_path(url))
     from matriarch.cli.serve.postgresql import PostgresDatabase
-    from matriarch.engines.postgresql.server import Server
+    from matriarch.sql.server import Server
 
     return PostgresDatabase(Server.from_url(url))
 

@@ -12,13 +12,14 @@ from typing import Any
 
 import apsw
 
+from matriarch.backup.sqlite import backup, restore
 from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused
-from matriarch.engines.sqlite import backup, database, restore
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.sql.sqlite import database
 from matriarch.web import models
 
 BUSY_TIMEOUT = 3.0  # seconds

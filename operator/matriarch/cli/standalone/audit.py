@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 
 from matriarch.cli.standalone.insights import postgresql_server
-from matriarch.common.audit import Audit
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError
 from matriarch.insights.postgresql.reader import open_reader
 from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.insights.security.sqlite import audit_sqlite
 from matriarch.migrations.drivers.pooler import shares_state
+from matriarch.reports.audit import Audit
 
 
 async def audit_url(url: str) -> Audit:

@@ -175,9 +175,9 @@ def backup(
     directory: bool, jobs: int, max_rate: int | None, databases: list[str], as_json: bool,
 ) -> None:  # fmt: skip
     # Imported here, so that the SQLite commands do not load the PostgreSQL engine.
-    from matriarch.engines.postgresql.dump import backup as engine
-    from matriarch.engines.postgresql.logical.native import NATIVE
-    from matriarch.engines.postgresql.server import Server
+    from matriarch.backup.postgresql.dump import backup as engine
+    from matriarch.backup.postgresql.logical.native import NATIVE
+    from matriarch.sql.server import Server
 
     if directory and NATIVE is None:
         note(

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from matriarch.backup.postgresql.owner.limits import read_restore_limits
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
@@ -21,8 +22,6 @@ from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.owner.limits import read_restore_limits
-from matriarch.engines.postgresql.server import Server
 from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA, open_reader
 from matriarch.migrations.database import open_database
 from matriarch.migrations.plan import Plan, read_plan
@@ -31,6 +30,7 @@ from matriarch.migrations.source import Tool, read_migrations
 from matriarch.repository import catalog, failed_checks, lineage, ownership
 from matriarch.repository.stores.base import clock_warnings
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
 
 DEFAULT_MIGRATIONS = Path("prisma/migrations")
 HISTORY_TIMEOUT = 20  # seconds

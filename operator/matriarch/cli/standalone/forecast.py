@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.cli.standalone.insights import history_path, open_source
-from matriarch.common.forecast import Forecasts
+from matriarch.reports.forecast import Forecasts
 
 _RECORD_HISTORY = "To record a history, keep `matriarch serve` running, or run this command every hour."
 

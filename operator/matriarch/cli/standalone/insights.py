@@ -12,13 +12,13 @@ import asyncpg
 
 from matriarch.cli.terminal import note
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
-from matriarch.common.insights import Inspection, Topic
-from matriarch.engines.postgresql import server as postgresql
 from matriarch.insights.postgresql import inspections
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.source import Source
 from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.reports.insights import Inspection, Topic
+from matriarch.sql import server as postgresql
 
 INSPECTION_TIME_LIMIT = 3600.0  # seconds
 

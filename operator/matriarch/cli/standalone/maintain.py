@@ -11,20 +11,20 @@ from matriarch.cli.standalone.doctor import Subject, diagnose
 from matriarch.cli.standalone.insights import open_source
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError
-from matriarch.common.insights import Finding, Severity
-from matriarch.common.sessions import Connection
 from matriarch.decide.maintenance.cleanup import parse_cleanup
 from matriarch.decide.maintenance.log_review import LOG_TASKS, skipped_log
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report
 from matriarch.decide.maintenance.reviews import HISTORY_SECONDS, REVIEWS, Insights, review
 from matriarch.decide.maintenance.tasks import of_kind
-from matriarch.engines.postgresql import server as postgresql
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.source import Source
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance.postgresql import APPLICATION_NAME, PostgresDatabase
 from matriarch.maintenance.runner import Database, Runner
 from matriarch.maintenance.sqlite import SqliteDatabase
+from matriarch.reports.insights import Finding, Severity
+from matriarch.sql import server as postgresql
+from matriarch.sql.sessions import Connection
 
 _NEEDS_CLUSTER = {
     "restore-drill": "Test a restore with `matriarch drill --store STORE`.",

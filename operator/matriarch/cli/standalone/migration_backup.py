@@ -7,21 +7,21 @@ import getpass
 import os
 from pathlib import Path
 
+from matriarch.backup.postgresql.dump import backup as postgresql_backup
+from matriarch.backup.sqlite import backup as sqlite_backup
 from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
 from matriarch.cli.terminal import note
 from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.dump import backup as postgresql_backup
-from matriarch.engines.postgresql.server import Server
-from matriarch.engines.sqlite import backup as sqlite_backup
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import ProgressCallback
 from matriarch.migrations.rehearsal import Rehearsal, rehearse, restored_copy
 from matriarch.migrations.source import MigrationSource
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
 
 
 class MigrationBackup:

@@ -18,7 +18,6 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.server import Server
 from matriarch.move.findings import Findings
 from matriarch.move.options import Options
 from matriarch.move.run import MoveResult, Outcome, move_database, target_has_rows
@@ -26,6 +25,7 @@ from matriarch.move.schema.create import derive_schema
 from matriarch.move.source import open_source
 from matriarch.move.units import Unit
 from matriarch.postgres.sql import quote
+from matriarch.sql.server import Server
 
 
 def parse_assignments(option: str, arguments: list[str], form: str) -> dict[str, str]:

@@ -11,7 +11,6 @@ import typer
 from matriarch.cli import terminal
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker, duration, size
-from matriarch.engines.postgresql.server import Server
 from matriarch.online_import.engine import Importer
 from matriarch.online_import.model import (
     CONSENT_REQUIRED,
@@ -23,6 +22,7 @@ from matriarch.online_import.model import (
     Verification,
 )
 from matriarch.online_import.replication import conninfo_of
+from matriarch.sql.server import Server
 
 _NEXT_STEP = {
     Phase.FOLLOWING: "Hold migrations, and run `matriarch import cutover` when you are ready.",

@@ -10,14 +10,14 @@ from datetime import datetime
 from pathlib import Path
 from typing import TypeVar
 
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys, start_tracking
 from matriarch.cli.undo_output import show_transactions, show_undo
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.drill.recovered import RecoverySource
-from matriarch.engines.postgresql.server import Server
-from matriarch.engines.postgresql.undo import run as engine
+from matriarch.sql.server import Server
+from matriarch.undo import run as engine
 
 T = TypeVar("T")
 

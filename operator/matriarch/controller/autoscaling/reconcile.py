@@ -10,8 +10,6 @@ from matriarch.api.cluster.autoscaling import Autoscaling, ReplicaAutoscaling, S
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.common.errors import Unavailable
-from matriarch.common.forecast import FORECAST_PATH, Forecasts
-from matriarch.common.insights import History
 from matriarch.common.units import quantity
 from matriarch.controller.autoscaling.effective import with_autoscaling
 from matriarch.controller.backup.status import parse_time, rfc3339
@@ -28,6 +26,8 @@ from matriarch.decide.cluster.volume_growth import size_text, unfinished_expansi
 from matriarch.decide.conditions import Condition, conditions
 from matriarch.decide.maintenance.window import is_open
 from matriarch.kube.client import Object
+from matriarch.reports.forecast import FORECAST_PATH, Forecasts
+from matriarch.reports.insights import History
 from matriarch.resources.names import CLUSTER_LABEL
 
 KIND = "Autoscaler"

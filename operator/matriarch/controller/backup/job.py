@@ -14,6 +14,7 @@ from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.backup.outcome import needs_full_backup
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import Prefer, ServerSpec
 from matriarch.resources import names
 from matriarch.resources.jobs.job import PGDATA, JobTemplate, logical_memory
 
@@ -37,11 +38,11 @@ def backup_job(
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
     all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
     write, read = names.write_host(context.name, context.namespace), names.read_host(context.name, context.namespace)
-    prefer: job_spec.Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
-    server = job_spec.ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
+    prefer: Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
+    server = ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:
         host = names.member_host(context.name, context.namespace, member)
-        server = job_spec.ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
+        server = ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
     may_increment = member is not None and not needs_full_backup(context.own, place.store.name)
     task = job_spec.BackupTask(
         name=status["backupName"],

@@ -16,7 +16,6 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import SETTINGS, Connection
 from matriarch.controller.database import catalog, cron_jobs
 from matriarch.decide.conditions import Condition
 from matriarch.decide.database.audit import EXPIRY_BATCH, delete_expired, plan_audit
@@ -30,6 +29,7 @@ from matriarch.decide.database.row_security import plan_row_security
 from matriarch.decide.database.server import effective_owner, locale_difference, plan_server
 from matriarch.postgres.managed_objects import owner_login
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import SETTINGS, Connection
 
 Connect = Callable[[str, str], AbstractAsyncContextManager[Connection]]
 """Opens a session on the primary, given the database and the user."""

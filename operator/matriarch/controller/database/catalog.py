@@ -8,7 +8,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from matriarch.api.role import is_superuser_equivalent
-from matriarch.common.sessions import Connection
 from matriarch.decide.database import audit, partitions, redaction
 from matriarch.decide.database.desired import Audit, DesiredDatabase, TableName
 from matriarch.decide.database.facts import (
@@ -26,6 +25,7 @@ from matriarch.decide.database.row_security import DEFINITION
 from matriarch.postgres.config.preload import libraries
 from matriarch.postgres.extension_objects import EXTENSION_SCHEMAS
 from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER, ROW_SECURITY_SCHEMA
+from matriarch.sql.sessions import Connection
 
 _ROLES = """
     SELECT rolname, rolcanlogin,

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
 from matriarch.decide.conditions import Condition
 from matriarch.decide.database.cron_jobs import CronJob, cron_warnings, names_in
 from matriarch.decide.database.desired import TableName
+from matriarch.sql.sessions import Connection
 
 _MAX_DEPTH = 10  # of functions and views that use each other
 

@@ -17,6 +17,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.kinds import JobKind, kind_of
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import spec as repository_spec
 from matriarch.resources import names, sqlite
 from matriarch.resources.architecture import job_selector
@@ -33,7 +34,7 @@ def job_template(
     name: str,
     owner: Object,
     source: repository_spec.ClusterIdentity | None = None,
-    server: job_spec.ServerSpec | None = None,
+    server: ServerSpec | None = None,
     max_rate: str | None = None,
     version: str | None = None,
     account: str | None = None,

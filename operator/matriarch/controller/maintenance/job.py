@@ -21,8 +21,8 @@ from matriarch.decide.epoch_units import EpochUnit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.tasks import of_kind
 from matriarch.jobs.maintenance_spec import CLEANUP_CERTIFICATE, CLEANUP_KEY, MaintainTask
-from matriarch.jobs.spec import ServerSpec
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
 from matriarch.resources import names
 from matriarch.resources.jobs.job import JobTemplate, job, labels

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import History, Report
 from matriarch.controller.env import Env
 from matriarch.controller.monitor_client import find_monitor
 from matriarch.decide.maintenance.reviews import HISTORY_SECONDS, Insights
 from matriarch.kube.client import Object
+from matriarch.reports.insights import History, Report
 
 REPORT_TIMEOUT = 25.0  # seconds; all requests together must fit into one reconcile
 _ERRORS = re.compile(rb'^matriarch_query_errors_total\{[^}]*class="(\w+)"[^}]*\} (\d+)', re.MULTILINE)

@@ -16,9 +16,9 @@ from matriarch.controller.jobs.template import job_template
 from matriarch.controller.schedule.drill_job import drill_volume
 from matriarch.decide.major_upgrade.facts import Step, Upgrade
 from matriarch.jobs.drill_spec import DrillTask
-from matriarch.jobs.spec import ServerSpec
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.resources import names
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, drill_job
 from matriarch.resources.jobs.job import DEADLINE, MEMBER_PATH, job

@@ -91,7 +91,7 @@ async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
     The Job is deleted with its Restore, but the Pod ends some time later. A Pod on a lost node would never terminate,
     and would block clients until an administrator intervened, so it is force-deleted. If it is in fact still running,
     it does no harm. A logical restore sees that clients are allowed and replaces nothing
-    (`engines/postgresql/load/target.py`). A physical restore fills a directory beside the data, which is used only
+    (`backup/postgresql/load/target.py`). A physical restore fills a directory beside the data, which is used only
     while its Restore exists.
     """
     pods = await env.kube.list("Pod", namespace, labels(cluster, "restore"))

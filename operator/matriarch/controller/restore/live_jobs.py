@@ -21,8 +21,9 @@ from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.schedule.drill_job import LOGICAL_ROOM, PHYSICAL_ROOM, WAL
 from matriarch.controller.sqlite import litestream_restore
 from matriarch.jobs.live_spec import UndoTask
-from matriarch.jobs.spec import ServerSpec, TablesTask
+from matriarch.jobs.spec import TablesTask
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.resources import names
 from matriarch.resources.architecture import job_selector
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job

@@ -41,6 +41,7 @@ from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.resources import names
 from matriarch.resources.jobs.job import JobTemplate, job_name
 from matriarch.resources.members import PARENT_LABEL
@@ -266,7 +267,7 @@ def _restore_job(
         name=name,
         owner=found,
         source=source.identity,
-        server=job_spec.ServerSpec(
+        server=ServerSpec(
             hosts=(names.write_host(context.name, context.namespace),), user="postgres", prefer="primary"
         ),
         max_rate=restore.spec.max_rate,

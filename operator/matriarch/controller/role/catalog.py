@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection
 
-from matriarch.common.sessions import Connection
 from matriarch.decide.role.facts import ActualRole, DatabaseCatalog, Membership, Relation, Target
 from matriarch.postgres.extension_objects import EXTENSION_RELATIONS, EXTENSION_SCHEMAS
 from matriarch.postgres.partitions import UNPROTECTED_PARTITIONS
+from matriarch.sql.sessions import Connection
 
 _ATTRIBUTES = {
     "SUPERUSER": "rolsuper",

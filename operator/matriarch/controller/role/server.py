@@ -12,7 +12,6 @@ import asyncpg
 
 from matriarch.api.role import is_superuser_equivalent
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.controller.role.catalog import read_database, read_roles
 from matriarch.decide.role.definition import Roles, definition_changes, membership_changes, reachable_roles
 from matriarch.decide.role.facts import Change, DesiredRole
@@ -20,6 +19,7 @@ from matriarch.decide.role.privileges import missing_objects, privilege_changes
 from matriarch.decide.role.rotation import login_roles
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 
 Connect = Callable[[str], AbstractAsyncContextManager[Connection]]
 """Opens a superuser session in the database of that name."""

@@ -10,7 +10,6 @@ from dataclasses import replace
 
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection, open_session
 from matriarch.controller import sql
 from matriarch.controller.env import Env
 from matriarch.controller.topology.journal import StoredJournal, read_journal
@@ -24,6 +23,7 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.members import CONVERTING
 from matriarch.resources.topology import member_cluster
+from matriarch.sql.sessions import Connection, open_session
 from matriarch.topology.engine import Members
 
 

@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from matriarch.common.insights import MetricPoint
 from matriarch.decide.autoscaling.decision import Change, Obstacle
+from matriarch.reports.insights import MetricPoint
 
 SCALE_UP_SECONDS = 60
 SCALE_DOWN_MARGIN = 0.8  # the remaining replicas must stay below this part of their target, so that none flaps

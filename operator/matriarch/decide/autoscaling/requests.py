@@ -8,9 +8,9 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 
-from matriarch.common.insights import History
 from matriarch.common.progress import size
 from matriarch.decide.autoscaling.decision import Change
+from matriarch.reports.insights import History
 
 HISTORY_SECONDS = 7 * 86_400
 MIN_HISTORY_SECONDS = 86_400  # one daily cycle

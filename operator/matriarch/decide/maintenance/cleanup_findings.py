@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from matriarch.common.insights import Finding, Severity
 from matriarch.decide.epoch_units import EpochUnit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import RowState
+from matriarch.reports.insights import Finding, Severity
 
 NEARLY_ALL = 0.9
 

@@ -8,9 +8,9 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
-from matriarch.common.insights import Finding
 from matriarch.common.progress import duration
 from matriarch.decide.maintenance.report import TaskResult
+from matriarch.reports.insights import Finding
 
 Object = Mapping[str, Any]
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-from matriarch.common.insights import Finding
 from matriarch.decide.maintenance.log_entries import Group, LogTally, Source
 from matriarch.decide.maintenance.report import TaskResult
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS
 from matriarch.decide.security.rules import MANY_FAILED_LOGINS
+from matriarch.reports.insights import Finding
 
 LOG_TASKS = ("error-log", "security-review", "security-audit")
 LISTED_GROUPS = 10

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from matriarch.common.documents import to_document
-from matriarch.common.insights import Finding
 from matriarch.common.progress import size
 from matriarch.decide.maintenance.tasks import TASKS
+from matriarch.reports.insights import Finding
 
 Outcome = Literal["skipped", "done", "unfinished", "failed"]
 _OUTCOMES = ("skipped", "done", "unfinished", "failed")  # when two parts of a task are merged, the later one wins

@@ -6,9 +6,9 @@ import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from matriarch.common.insights import Finding, History, MetricPoint, Report, Severity, Value
 from matriarch.common.progress import duration, size
 from matriarch.decide.maintenance.report import TaskResult
+from matriarch.reports.insights import Finding, History, MetricPoint, Report, Severity, Value
 
 DAY = 86_400
 HISTORY_SECONDS = 31 * DAY

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from matriarch.common.insights import Finding
 from matriarch.decide.security.facts import Object
+from matriarch.reports.insights import Finding
 
 BINDING_LABELS = {"matriarch.dev/policy": "secret-references"}
 

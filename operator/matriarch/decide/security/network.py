@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from matriarch.common.insights import Finding
 from matriarch.decide.security.facts import Object
+from matriarch.reports.insights import Finding
 
 _PORT = 5432
 

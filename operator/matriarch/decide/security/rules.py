@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from matriarch.common.audit import Audit
-from matriarch.common.insights import Finding
 from matriarch.decide.cluster.dependants import protection_fault
 from matriarch.decide.database.libraries import PRELOADED_FOR, decode_uses, runs_superuser_jobs
 from matriarch.decide.security.facts import Object, SecurityFacts
 from matriarch.decide.security.network import network_findings
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Finding
 
 MAX_PASSWORD_AGE = timedelta(days=365)
 MANY_FAILED_LOGINS = 100

@@ -1,1 +1,1 @@
-"""Back up, verify and restore SQLite databases."""
+"""`python -m` entry points under their released names. Pods may run images of another release."""

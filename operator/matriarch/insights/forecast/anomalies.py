@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping
 from statistics import median
 from typing import Literal, NamedTuple
 
-from matriarch.common.forecast import Anomaly
-from matriarch.common.insights import History, MetricPoint
 from matriarch.insights.history import DAY, HOUR
+from matriarch.reports.forecast import Anomaly
+from matriarch.reports.insights import History, MetricPoint
 
 WINDOW_SECONDS = 900
 STEP_SECONDS = 1800

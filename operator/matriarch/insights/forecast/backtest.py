@@ -8,9 +8,9 @@ from functools import partial
 
 import numpy as np
 
-from matriarch.common.forecast import Backtest
 from matriarch.insights.forecast import baselines
 from matriarch.insights.forecast.model import DAY, Values, predict
+from matriarch.reports.forecast import Backtest
 
 MIN_RUNS = 4
 MAX_RUNS = 24

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean, median
 
-from matriarch.common.forecast import Growth
 from matriarch.insights.history import DAY, HOUR
+from matriarch.reports.forecast import Growth
 
 _WINDOWS = (1200, 1800, HOUR, 5400, 3 * HOUR, 6 * HOUR, DAY)  # seconds; the longer ones find growth in batches
 _PAUSES = (600, 1800, 2 * HOUR, 6 * HOUR)

@@ -6,11 +6,11 @@ import math
 
 import numpy as np
 
-from matriarch.common.forecast import Curve, Estimate, Forecast, Growth
 from matriarch.insights.forecast.backtest import predict_with_interval
 from matriarch.insights.forecast.growth import justified_daily_growth
 from matriarch.insights.forecast.model import DAY, WEEK, Values
 from matriarch.insights.forecast.series import STEP_SECONDS, Series
+from matriarch.reports.forecast import Curve, Estimate, Forecast, Growth
 
 TREND_SECONDS = 12 * 3600
 """Growth that has lasted this long is predicted to stay. Shorter growth is predicted to last as long again."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from matriarch.common.forecast import Forecast, Forecasts, Growth
-from matriarch.common.insights import Finding, worst_first
 from matriarch.insights.forecast import MIN_HISTORY_SECONDS, rules, short_history_note
 from matriarch.insights.forecast.anomalies import find_anomalies
 from matriarch.insights.forecast.growth import current_growth
 from matriarch.insights.forecast.series import STEP_SECONDS, Series, read_series
 from matriarch.insights.history import DAY, HOUR, HistoryStore
+from matriarch.reports.forecast import Forecast, Forecasts, Growth
+from matriarch.reports.insights import Finding, worst_first
 
 
 def build_forecasts(store: HistoryStore, instance: str, now: float) -> Forecasts:

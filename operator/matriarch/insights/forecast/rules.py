@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from matriarch.common.forecast import Anomaly, Forecast, Growth, Resource, days_text
-from matriarch.common.insights import Finding, Severity
 from matriarch.insights.history import DAY, HOUR
+from matriarch.reports.forecast import Anomaly, Forecast, Growth, Resource, days_text
+from matriarch.reports.insights import Finding, Severity
 
 CRITICAL_GROWTH_SECONDS = 12 * HOUR
 

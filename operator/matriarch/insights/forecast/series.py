@@ -6,10 +6,10 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from matriarch.common.forecast import Resource
-from matriarch.common.insights import History, MetricPoint
 from matriarch.insights.forecast.growth import Samples
 from matriarch.insights.history import DAY, HOUR, RETENTION_SECONDS, HistoryStore, Key, Usage
+from matriarch.reports.forecast import Resource
+from matriarch.reports.insights import History, MetricPoint
 
 STEP_SECONDS = 7200
 MAX_SEQUENCES = 5

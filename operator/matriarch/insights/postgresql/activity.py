@@ -7,12 +7,12 @@ import asyncio
 import time
 from typing import Any
 
-from matriarch.common.activity import Activity, RunningStatement, oldest_first
-from matriarch.common.insights import SkippedCheck
-from matriarch.common.running_sessions import CLIENT_SESSION, ID, OBSTACLE, OBSTACLES, OWN_SESSION
 from matriarch.insights.postgresql.reader import Reader
 from matriarch.insights.redact import redact_running
 from matriarch.insights.shorten import shorten_all
+from matriarch.reports.activity import Activity, RunningStatement, oldest_first
+from matriarch.reports.insights import SkippedCheck
+from matriarch.sql.running_sessions import CLIENT_SESSION, ID, OBSTACLE, OBSTACLES, OWN_SESSION
 
 MAX_STATEMENTS = 200
 MAX_TEXT_BYTES = 4096

@@ -12,13 +12,13 @@ from dataclasses import dataclass, field, replace
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError
-from matriarch.common.insights import CheckArea, Finding, SkippedCheck, worst_first
 from matriarch.insights.postgresql import health_collectors as collectors
 from matriarch.insights.postgresql import health_rules as rules
 from matriarch.insights.postgresql.activity import read_activity
 from matriarch.insights.postgresql.long_statements import long_statements
 from matriarch.insights.postgresql.reader import ERRORS, Reader, list_databases, open_reader
 from matriarch.insights.postgresql.server import Server
+from matriarch.reports.insights import CheckArea, Finding, SkippedCheck, worst_first
 
 MAX_PER_KIND = 20
 MAX_SESSIONS = 1000

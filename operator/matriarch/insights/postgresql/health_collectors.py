@@ -7,11 +7,11 @@ Each raises one of `reader.ERRORS` if its query fails.
 
 from __future__ import annotations
 
-from matriarch.common.insights import SkippedCheck
-from matriarch.common.running_sessions import CLIENT_SESSION
 from matriarch.insights.postgresql import health_facts as facts
 from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
 from matriarch.insights.postgresql.reader import USER_SCHEMA, Reader
+from matriarch.reports.insights import SkippedCheck
+from matriarch.sql.running_sessions import CLIENT_SESSION
 
 MAX_SEQUENCES = 10_000
 _SEQUENCE_BATCH = 200  # Reading a sequence takes an entry in the shared lock table until the transaction ends.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from matriarch.common.activity import RunningStatement
-from matriarch.common.insights import Finding, Severity, Value
 from matriarch.insights.postgresql import health_facts as facts
+from matriarch.reports.activity import RunningStatement
+from matriarch.reports.insights import Finding, Severity, Value
 
 MIB = 1 << 20
 LOCK_WAIT_SECONDS = 1.0  # as log_lock_waits with the default deadlock_timeout

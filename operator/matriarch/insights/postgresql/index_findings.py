@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
-from matriarch.common.insights import Basis, Finding, Severity, Value
 from matriarch.insights.history import DAY, HOUR, IndexUsage
 from matriarch.insights.postgresql.advice.results import Advice
 from matriarch.insights.postgresql.catalog import Index
 from matriarch.insights.postgresql.conditions import CONSTANT
 from matriarch.insights.postgresql.plans import Table
 from matriarch.insights.postgresql.statements import keywords
+from matriarch.reports.insights import Basis, Finding, Severity, Value
 
 UNUSED_SECONDS = 14 * DAY
 WARNING_SAVED_MS = 1000

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from matriarch.common.insights import Inspection, Topic
 from matriarch.insights.postgresql.health_collectors import CLIENTS, read_connection_limits
 from matriarch.insights.postgresql.integrity import inspect_integrity
 from matriarch.insights.postgresql.locked import LOCKED_TABLES
@@ -17,6 +16,7 @@ from matriarch.insights.postgresql.reader import (
     open_reader,
 )
 from matriarch.insights.postgresql.server import Server
+from matriarch.reports.insights import Inspection, Topic
 
 MAX_ROWS = 200
 TIME_LIMIT = 15.0  # seconds; the REST API waits 20 for a monitor

@@ -7,11 +7,11 @@ import time
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from matriarch.common.insights import Inspection
 from matriarch.insights.postgresql.health_collectors import INVALID_INDEXES
 from matriarch.insights.postgresql.reader import USER_SCHEMA, Reader, list_databases, note_failure, open_reader
 from matriarch.insights.postgresql.relation_check import RelationReport, check_relations
 from matriarch.insights.postgresql.server import Server
+from matriarch.reports.insights import Inspection
 
 Result = Literal["ok", "warning", "failed", "skipped"]
 

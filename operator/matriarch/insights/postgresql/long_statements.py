@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from matriarch.common.activity import RunningStatement
-from matriarch.common.insights import Finding
 from matriarch.common.progress import duration
+from matriarch.reports.activity import RunningStatement
+from matriarch.reports.insights import Finding
 
 LONG_SECONDS = 60.0
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 _TIMEOUT = 20.0  # seconds
 # Creating the view has locked the table. The dependency shows that its name still meant the expected table.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from matriarch.common.insights import Finding, Severity, Value
 from matriarch.insights.history import Counters
 from matriarch.insights.postgresql.catalog import ForeignKey
 from matriarch.insights.postgresql.conditions import comparisons
 from matriarch.insights.postgresql.plans import Table
 from matriarch.insights.postgresql.statements import Statement, is_select, keywords, table_names
 from matriarch.insights.redact import is_query
+from matriarch.reports.insights import Finding, Severity, Value
 
 SLOW_MS = 100
 VERY_SLOW_MS = 1000

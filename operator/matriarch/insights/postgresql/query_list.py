@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from matriarch.common.activity import ListedQuery, QueryList
 from matriarch.insights.history import HistoryStore
 from matriarch.insights.postgresql.report import query_stats
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.statistics import transaction
 from matriarch.insights.postgresql.workload import read_workload
 from matriarch.insights.shorten import shorten_all
+from matriarch.reports.activity import ListedQuery, QueryList
 
 
 async def list_queries(server: Server, store: HistoryStore, now: float, seconds: int) -> QueryList:

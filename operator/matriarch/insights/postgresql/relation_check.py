@@ -20,9 +20,9 @@ from typing import NamedTuple
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.sessions import Connection
 from matriarch.insights.postgresql.owner_query import fetch_as_owner
 from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA
+from matriarch.sql.sessions import Connection
 
 _MAX_DAMAGED = 20  # relations, after which the check stops
 _CATALOG_TIMEOUT = 20.0  # seconds

@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from typing import get_args
 
 from matriarch.common.errors import MatriarchError
-from matriarch.common.insights import CheckArea, Finding, QueryStats, Report, SkippedCheck
 from matriarch.insights.history import DAY, HistoryStore
 from matriarch.insights.postgresql import index_findings
 from matriarch.insights.postgresql.advice.probes import is_significant, needs_advice
@@ -27,6 +26,7 @@ from matriarch.insights.postgresql.statements import Statement, keywords, name_q
 from matriarch.insights.postgresql.statistics import MAX_DATABASES, list_databases, transaction
 from matriarch.insights.postgresql.workload import Workload, read_workload
 from matriarch.insights.redact import is_query
+from matriarch.reports.insights import CheckArea, Finding, QueryStats, Report, SkippedCheck
 
 PLANNING_SECONDS = 15
 MAX_QUERIES = 50

@@ -15,20 +15,20 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from matriarch.common.activity import Activity, Cancellation, QueryList
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
-from matriarch.common.running_sessions import cancel_statement
 from matriarch.insights.history import HistoryStore, Key, Usage
 from matriarch.insights.postgresql import statistics
 from matriarch.insights.postgresql.activity import read_activity
 from matriarch.insights.postgresql.reader import open_reader
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.traffic import Traffic
+from matriarch.reports.activity import Activity, Cancellation, QueryList
+from matriarch.reports.insights import History, Inspection, MetricPoint, Report, Topic
+from matriarch.sql.running_sessions import cancel_statement
 
 if TYPE_CHECKING:
-    from matriarch.common.forecast import Forecasts
     from matriarch.insights.postgresql.statistics import Connection
+    from matriarch.reports.forecast import Forecasts
 
 STATEMENT_SECONDS = 60
 INDEX_SECONDS = 900

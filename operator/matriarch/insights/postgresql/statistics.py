@@ -11,10 +11,10 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.running_sessions import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.history import Counters, Key, Limits, Snapshot, StatementText, Usage
 from matriarch.insights.postgresql.locked import LOCKED_SEQUENCES
 from matriarch.insights.postgresql.server import Connect, Server
+from matriarch.sql.running_sessions import CLIENT_SESSION, OWN_SESSION
 
 if TYPE_CHECKING:
     Connection = asyncpg.Connection[Any]

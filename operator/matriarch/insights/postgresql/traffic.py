@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, NamedTuple
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.common.running_sessions import CLIENT_SESSION, OWN_SESSION
 from matriarch.insights.history import Key
 from matriarch.insights.postgresql import statistics
 from matriarch.insights.postgresql.own_work import is_workload
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.redact import redact
+from matriarch.sql.running_sessions import CLIENT_SESSION, OWN_SESSION
 
 if TYPE_CHECKING:
     from matriarch.insights.postgresql.statistics import Connection

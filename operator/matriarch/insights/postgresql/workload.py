@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from matriarch.common.errors import Refused
-from matriarch.common.insights import SkippedCheck
 from matriarch.insights.history import (
     DAY,
     HOUR,
@@ -24,6 +23,7 @@ from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.statements import Statement
 from matriarch.insights.postgresql.statistics import read_snapshot, read_texts
 from matriarch.insights.redact import redact
+from matriarch.reports.insights import SkippedCheck
 
 if TYPE_CHECKING:
     from matriarch.insights.postgresql.statistics import Connection

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from matriarch.common.insights import Finding
 from matriarch.insights.security.facts import (
     DatabaseUser,
     DefinerFunction,
@@ -15,6 +14,7 @@ from matriarch.insights.security.facts import (
 )
 from matriarch.postgres.config.pgbouncer import LOOKUP_SCHEMA
 from matriarch.postgres.sql import quote
+from matriarch.reports.insights import Finding
 
 FIXED_PGLOGICAL = (2, 4, 8)
 

@@ -6,14 +6,14 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.common.audit import Audit
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import Finding
 from matriarch.common.reasons import Reason
 from matriarch.insights.postgresql.reader import ERRORS, Reader, note_failure, open_reader
 from matriarch.insights.postgresql.server import Connect
 from matriarch.insights.security import collectors, database_rules, server_rules
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Finding
 
 MAX_DATABASES = 100
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator, Sequence
 
-from matriarch.common.insights import Finding, Value
 from matriarch.decide.role.rotation import acting_role
 from matriarch.insights.security.facts import HbaRule, PlainSessions, Role, ServerSettings
 from matriarch.postgres.sql import quote
 from matriarch.postgres.version import Version, from_number
+from matriarch.reports.insights import Finding, Value
 
 KNOWN_MINORS = {15: 20, 16: 14, 17: 12, 18: 7}
 """The newest minor release of each supported major that this release of Matriarch knows of."""

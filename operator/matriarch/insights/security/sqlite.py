@@ -8,10 +8,10 @@ import shlex
 import stat
 from pathlib import Path
 
-from matriarch.common.audit import Audit
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import Finding
 from matriarch.common.reasons import Reason
+from matriarch.reports.audit import Audit
+from matriarch.reports.insights import Finding
 
 
 def audit_sqlite(path: str | os.PathLike[str]) -> Audit:

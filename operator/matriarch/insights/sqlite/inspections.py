@@ -9,10 +9,10 @@ from dataclasses import replace
 import apsw
 
 from matriarch.common.errors import Corrupt, Unavailable
-from matriarch.common.insights import Inspection, Topic, Value
 from matriarch.insights.sqlite import collectors
 from matriarch.insights.sqlite.processes import list_processes
 from matriarch.insights.sqlite.reader import Reader, companion, file_size
+from matriarch.reports.insights import Inspection, Topic, Value
 
 MAX_ROWS = 200
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from matriarch.common.insights import Finding, Value
 from matriarch.insights.redact import redact
 from matriarch.insights.sqlite.advisor import Advice, IndexColumn
 from matriarch.insights.sqlite.collectors import MAX_COUNTED_ROWS, ForeignKey, Pages, Violation
 from matriarch.postgres.sql import quote
+from matriarch.reports.insights import Finding, Value
 
 MIB = 1 << 20
 FREE_BYTES, FREE_SHARE = 16 * MIB, 0.25

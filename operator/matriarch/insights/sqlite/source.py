@@ -10,16 +10,16 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from matriarch.common.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Unavailable
-from matriarch.common.insights import History, Inspection, MetricPoint, Report, Topic
 from matriarch.common.reasons import Reason
 from matriarch.insights.history import HistoryStore
 from matriarch.insights.sqlite.reader import Reader, companion, file_size
+from matriarch.reports.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
+from matriarch.reports.insights import History, Inspection, MetricPoint, Report, Topic
 
 if TYPE_CHECKING:
-    from matriarch.common.forecast import Forecasts
+    from matriarch.reports.forecast import Forecasts
 
 T = TypeVar("T")
 

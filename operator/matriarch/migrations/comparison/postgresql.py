@@ -9,12 +9,12 @@ from collections.abc import AsyncIterator, Callable, Sequence
 import apsw
 import asyncpg
 
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.comparison.conversions import DIGEST_MARK, PREFIX_LENGTH
 from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.drivers.base import Table
 from matriarch.postgres.sql import quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Session
 
 _VALUES_PER_FETCH = 20_000
 _SETTINGS = """

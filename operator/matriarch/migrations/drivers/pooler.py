@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 import asyncpg
 
 from matriarch.common.errors import MatriarchError
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 _WAIT = 3.0  # seconds for a second connection; a pool in session mode may have none left
 

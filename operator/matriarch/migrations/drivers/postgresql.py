@@ -13,11 +13,6 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.server import (
-    NoDatabase,
-    Server,
-    Session,
-)
 from matriarch.migrations.drivers.base import (
     LOCK_MODES,
     Column,
@@ -39,6 +34,11 @@ from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import CONCURRENT, Step
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.server import (
+    NoDatabase,
+    Server,
+    Session,
+)
 
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader

@@ -11,9 +11,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.guards.losses import Loss, LossKind
 from matriarch.migrations.statements import IDENTIFIER
+from matriarch.sql.server import Session
 
 # In a foreign key or a TRUNCATE, the word concerns rows.
 _CASCADE = re.compile(r"\bDROP\b.*?(?<!DELETE )(?<!UPDATE )\bCASCADE\b", re.IGNORECASE | re.DOTALL)

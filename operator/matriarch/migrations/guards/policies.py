@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from matriarch.engines.postgresql.server import Session
+from matriarch.sql.server import Session
 
 _POLICIES = """
     SELECT polcmd::text AS command, polpermissive AS permissive, pg_get_expr(polqual, polrelid) AS condition

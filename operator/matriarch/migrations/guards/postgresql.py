@@ -13,8 +13,6 @@ from dataclasses import dataclass, field, replace
 
 import asyncpg
 
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.destructive import ALTER_TABLE
 from matriarch.migrations.drivers.base import Table, destructive_error
 from matriarch.migrations.guards.cascades import CascadeWatch
@@ -24,6 +22,8 @@ from matriarch.migrations.guards.visibility import RowVisibility
 from matriarch.migrations.statements import IDENTIFIER, Statement, parse_name
 from matriarch.migrations.steps import Step, savepoint
 from matriarch.postgres.sql import quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Session
 
 # These change no table. No query may precede them, because they can set the isolation level.
 _SETS_UP = r"(BEGIN|START|SET(?! CONSTRAINTS)|RESET|LOCK)\b"

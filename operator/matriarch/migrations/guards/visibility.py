@@ -16,13 +16,13 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from matriarch.engines.postgresql.row_security import FilteredTable, filtered_tables, force_statement
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.drivers.base import StepError
 from matriarch.migrations.guards.policies import has_rows_outside, read_policies, was_set
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.managed_objects import AUDIT_WRITER
+from matriarch.sql.row_security import FilteredTable, filtered_tables, force_statement
+from matriarch.sql.server import Session
 
 _READS_NO_ROWS = (
     r"(BEGIN|START|SET(?! CONSTRAINTS)|RESET|LOCK|SAVEPOINT|RELEASE|ROLLBACK|COMMENT|GRANT|REVOKE|DROP|ANALYZE|VACUUM"

@@ -10,7 +10,6 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.server import Session
 from matriarch.move import target
 from matriarch.move.column_type import ColumnType
 from matriarch.move.findings import Findings, Notice
@@ -21,6 +20,7 @@ from matriarch.move.schema.ddl import SchemaStatement, write_schema
 from matriarch.move.schema.type_choice import TypeChoice
 from matriarch.move.source import Source, SourceTable
 from matriarch.postgres.sql import quote
+from matriarch.sql.server import Session
 
 _BATCH_BYTES = 512 << 10
 _REJECTED = (asyncpg.SyntaxOrAccessError, asyncpg.DataError, asyncpg.ProgramLimitExceededError)

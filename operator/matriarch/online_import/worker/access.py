@@ -14,12 +14,12 @@ from pathlib import Path
 
 import asyncpg
 
-from matriarch.engines.postgresql.remote_url import PUBLIC_CAS, parse_remote
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.import_spec import Endpoint
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.scram import verifier
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.remote_url import PUBLIC_CAS, parse_remote
+from matriarch.sql.server import Server
 
 LOGIN = "import_by_matriarch"
 """It has a password, which pg_hba.conf rejects for the prefix `matriarch_`."""

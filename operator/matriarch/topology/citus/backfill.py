@@ -11,9 +11,9 @@ import re
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.catalog import read_row_key
 
 LARGEST_BYTES = 256 << 20  # The coordinator's volume must hold several times as much.

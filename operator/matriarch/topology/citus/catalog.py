@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.schema import ForeignKey, Relation
 
 _COLUMNS = """ARRAY(SELECT attname::text FROM unnest({numbers}) WITH ORDINALITY k (number, place)

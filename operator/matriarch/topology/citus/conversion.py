@@ -9,9 +9,9 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.nodes import require_registered
 from matriarch.topology.citus.rules import NOT_SHARDABLE
 from matriarch.topology.citus.schema import Name, label

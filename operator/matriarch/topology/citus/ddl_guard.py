@@ -6,9 +6,9 @@ it fires before Citus passes the statement on. Migrations are exempt: they make 
 
 from __future__ import annotations
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Problem
 
 EXEMPT_SESSION = "SET matriarch.citus_migration = on"

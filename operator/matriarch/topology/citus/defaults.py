@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator, Sequence
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
-from matriarch.engines.postgresql.row_security import all_rows_visible
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.catalog import read_row_key
 from matriarch.topology.citus.ddl_guard import EXEMPT_SESSION
 

@@ -10,8 +10,8 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Role, Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
 from matriarch.topology.citus import ddl_guard, rebalance, roles
 from matriarch.topology.citus.nodes import (

@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Topology
+from matriarch.sql.sessions import Connection
 
 _NODES = """
     SELECT nodeid, groupid, nodename, nodeport, shouldhaveshards,

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member
 from matriarch.postgres.sql import literal
+from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
 from matriarch.topology.citus.nodes import Node, ShardFacts, read_shard
 from matriarch.topology.engine import Journal, Operation, Problem

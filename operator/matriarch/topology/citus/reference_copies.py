@@ -9,9 +9,9 @@ import contextlib
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
-from matriarch.engines.postgresql.row_security import all_rows_visible
 from matriarch.jobs.topology_spec import Member
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 
 _PAGE_BYTES = 1 << 20  # The controller limits the size of a response.

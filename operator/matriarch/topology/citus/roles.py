@@ -15,11 +15,11 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
 from matriarch.postgres import scram
 from matriarch.postgres.conninfo import conninfo_value
 from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE, derived_password
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 
 _SUPERUSER = "postgres"

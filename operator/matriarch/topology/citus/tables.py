@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
 from matriarch.topology.citus.rules import NOT_SHARDABLE, coordinator_key_obstacles, find_obstacles, refusal
 from matriarch.topology.citus.schema import Name, label, linked_tables, pending_tables, plan_statements

@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import EngineName, Topology
 from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.postgres.managed_objects import AUDIT_OWNER, ROW_SECURITY_SCHEMA
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Obstacle, load_conversion
 from matriarch.topology.missing_tables import read_missing_tables
 

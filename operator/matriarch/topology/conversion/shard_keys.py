@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.sessions import Connection
 
 TableName: TypeAlias = tuple[str, str]  # schema and table
 ColumnName: TypeAlias = tuple[TableName, str]

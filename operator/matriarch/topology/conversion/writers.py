@@ -7,7 +7,7 @@ import logging
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical.compare.comparison import compare
 from matriarch.topology.pglogical.pause import open_writers

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from matriarch.engines.postgresql.logical.fingerprint import USER_RELATION, read_sequences
-from matriarch.engines.postgresql.server import Session
+from matriarch.backup.postgresql.logical.fingerprint import USER_RELATION, read_sequences
 from matriarch.move.target import TargetTable, read_tables
 from matriarch.postgres.sql import quote
+from matriarch.sql.server import Session
 
 _SCHEMAS = f"""
     SELECT DISTINCT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace

@@ -14,18 +14,18 @@ from dataclasses import dataclass
 
 import asyncpg
 
+from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.databases import format_names
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Server, Session
 from matriarch.move import load
 from matriarch.move.copy_format import Checksum
 from matriarch.move.plan import HISTORY_TABLES
 from matriarch.move.target import TargetTable, has_rows
 from matriarch.postgres.sql import quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Server, Session
 from matriarch.topology.export import rules
 from matriarch.topology.export.catalog import Catalog, read_catalog
 

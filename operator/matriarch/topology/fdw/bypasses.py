@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Obstacle, Problem
 from matriarch.topology.fdw.templates import read_sharded
 

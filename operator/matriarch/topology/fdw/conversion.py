@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw.dependencies import ObjectId
 from matriarch.topology.fdw.distribution import distribute

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.sessions import Connection
 
 LOCK_WAIT = "500ms"  # Clients queue behind a lock request for this long.
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 # Objects with a lower OID are built in.
 _DEPENDENCIES = """

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.dependencies import Dependencies, ObjectId, reachable
 
 _FIRING = "CASE {} WHEN 'D' THEN 'DISABLE' WHEN 'R' THEN 'ENABLE REPLICA' WHEN 'A' THEN 'ENABLE ALWAYS' END"

@@ -13,10 +13,10 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import ddl, foreign_keys
 from matriarch.topology.fdw.coordinator import read_catalog

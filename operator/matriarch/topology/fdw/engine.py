@@ -10,9 +10,9 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.postgres.config.settings import SERIALIZABLE_WRITES
+from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Members, MemberState, Outcome, Problem
 from matriarch.topology.fdw import bypasses, isolation, rebalance, shards

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.installation import TEMPLATES
 from matriarch.topology.fdw.migration_rules import SpecChangeNeededError, unenforced_message
 

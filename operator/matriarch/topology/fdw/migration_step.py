@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import bypasses, ddl, foreign_keys
 from matriarch.topology.fdw import migration_rules as rules

@@ -18,10 +18,10 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.postgres.conninfo import conninfo_value
 from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
 from matriarch.topology.fdw.coordinator import CUTOVER_LOCK, FLUSH, Catalog, begin_with_locks

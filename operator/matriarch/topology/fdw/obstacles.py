@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 
 import asyncpg
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Obstacle
 from matriarch.topology.fdw.bypasses import not_accepted, skipped_triggers, unfiltered_roles
 from matriarch.topology.fdw.dependencies import ObjectId, describe, search_path

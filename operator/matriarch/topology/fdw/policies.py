@@ -6,7 +6,7 @@ the write, so that a policy's subquery cannot see the row that it judges. Its na
 
 from __future__ import annotations
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 # It runs as the client. Functions in policies may need the client's search path, which must not hide the catalog.
 CHECK_FUNCTION = """

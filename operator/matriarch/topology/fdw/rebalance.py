@@ -14,8 +14,8 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Members, Operation, Outcome, Problem
 from matriarch.topology.fdw import move as moves

@@ -7,11 +7,11 @@ import os
 from dataclasses import dataclass, field
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.postgres import scram
 from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE, derived_password
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw.coordinator import Catalog, is_installed
 from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, shard_script

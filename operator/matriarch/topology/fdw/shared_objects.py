@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.dependencies import Dependencies, ObjectId, reachable, read_dependencies, search_path
 from matriarch.topology.fdw.migration_rules import UnsupportedError
 

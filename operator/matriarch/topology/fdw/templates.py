@@ -6,9 +6,9 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Table
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.dependencies import search_path
 from matriarch.topology.fdw.installation import TEMPLATES
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Problem
 from matriarch.topology.missing_tables import read_missing_tables
 

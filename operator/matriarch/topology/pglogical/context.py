@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Journal, Members, Problem
 from matriarch.topology.pglogical.facts import Writer
 

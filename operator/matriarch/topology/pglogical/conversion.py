@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Obstacle
 from matriarch.topology.pglogical.advice import read_replica_triggers
 from matriarch.topology.pglogical.table_rules import check_tables

@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass, field, replace
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.table_rules import TableSettings
 
 DEPLOY_LOCK = 72707369  # the advisory lock that a Migration's session holds on every writer

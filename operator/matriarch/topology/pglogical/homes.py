@@ -15,7 +15,7 @@ from dataclasses import replace
 import asyncpg
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import next_settings
 from matriarch.topology.pglogical.facts import DEPLOY_LOCK, read_settings

@@ -18,7 +18,7 @@ from typing import Any
 import asyncpg
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links, writer
 from matriarch.topology.pglogical.compare.tables import read_foreign_keys
 from matriarch.topology.pglogical.context import Context

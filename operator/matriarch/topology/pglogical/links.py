@@ -9,9 +9,9 @@ import asyncio
 import time
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.postgres.conninfo import pgpass_field, render_conninfo
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 
 PASSWORD_FILE = "base/pgsql_tmp/pgsql_tmp_matriarch_links"  # noqa: S105 - a path

@@ -17,7 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import asyncpg
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical import links
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 
 # $1 lists the roles that the target has. Matriarch's own roles are created by each instance's agent.
 _MISSING = """

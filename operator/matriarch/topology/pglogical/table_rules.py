@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
+from matriarch.sql.sessions import Connection
 
 _LONGEST_LIST = 2400  # characters of table names for one problem; a Job's result has 4 KiB
 

@@ -6,9 +6,9 @@ import hashlib
 from collections.abc import Iterable
 from importlib.resources import files
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.facts import Writer
 from matriarch.topology.pglogical.pause import ORIGIN

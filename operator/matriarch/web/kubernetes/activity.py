@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 
-from matriarch.common.activity import ACTIVITY_PATH, Activity, Cancellation, oldest_first, sqlite_has_no_activity
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.insights import SkippedCheck
 from matriarch.kube.cancel_requests import request_cancel
 from matriarch.kube.client import Kube, Object
+from matriarch.reports.activity import ACTIVITY_PATH, Activity, Cancellation, oldest_first, sqlite_has_no_activity
+from matriarch.reports.insights import SkippedCheck
 from matriarch.repository.records import status as status_of
 from matriarch.resources.members import members, owner_of
 from matriarch.web.kubernetes import clusters, lookup

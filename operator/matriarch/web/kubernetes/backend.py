@@ -13,14 +13,14 @@ from typing import TypeVar
 from aiohttp import web
 
 from matriarch import __version__
-from matriarch.common.activity import QUERIES_PATH, Activity, Cancellation, QueryList
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.forecast import FORECAST_PATH, Forecasts
-from matriarch.common.insights import History, Inspection, Report, Topic
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.config import Connection
 from matriarch.kube.errors import Conflict, Forbidden, WebhookUnavailable
+from matriarch.reports.activity import QUERIES_PATH, Activity, Cancellation, QueryList
+from matriarch.reports.forecast import FORECAST_PATH, Forecasts
+from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.resources import names
 from matriarch.resources.members import members, owner_of
 from matriarch.web import models, responses

@@ -7,11 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from dev.rootfs import Rootfs
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.postgresql.server import Server
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, install_extensions, make_backup
 
 # Like PostGIS with spatial_ref_sys. pg_dump writes `unit_systems` first because of the key, and both after `lengths`.

@@ -206,7 +206,7 @@ def test_other_stores_pay_no_memory_for_it() -> None:
     program = """
 import sys
 from matriarch.backup import job
-from matriarch.engines.postgresql import job_handlers
+from matriarch.backup.postgresql import job_handlers
 from matriarch.repository.spec import LocalStore, S3Store, StoreSpec
 from matriarch.repository.stores.factory import open_store
 open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", credentials=""))).client

@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql import subprocesses
+from matriarch.backup.postgresql.load import disk_space, restore
+from matriarch.backup.postgresql.load import loader as loading
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql import subprocesses
-from matriarch.engines.postgresql.load import disk_space, restore
-from matriarch.engines.postgresql.load import loader as loading
-from matriarch.engines.postgresql.server import Server
 from matriarch.repository import manifest_reader
 from matriarch.repository.manifest_body import Sequence
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
 
 
@@ -202,7 +202,7 @@ def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Po
 
 
 def test_sequences_between_two_readings() -> None:
-    from matriarch.engines.postgresql.logical.fingerprint import _compare_sequences
+    from matriarch.backup.postgresql.logical.fingerprint import _compare_sequences
 
     def sequence(increment: int, first: tuple[int, bool], last: tuple[int, bool]) -> Sequence:
         return Sequence(schema="a", name="s", increment=increment, first=first[0], first_called=first[1],

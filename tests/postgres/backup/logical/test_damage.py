@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.wal_archive.key_rotation import rotate
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.wal_archive.key_rotation import rotate
 from matriarch.repository import catalog, manifest_reader
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.dump import database as dump
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import database as dump
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.migrations.restored_copy import restored_copy
 from matriarch.postgres.config.preload import CLOSED
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, load_by_hand, make_backup
 from tests.postgres.backup.physical.test_physical_cli import matriarch
 from tests.postgres.drill.drillbed import drill

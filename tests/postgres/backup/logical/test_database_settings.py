@@ -9,12 +9,12 @@ from typing import Any
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.dump import large_tables
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import large_tables
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.logical.fingerprint import Difference
-from matriarch.engines.postgresql.server import Session
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Session
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
 
 

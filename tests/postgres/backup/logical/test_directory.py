@@ -15,15 +15,15 @@ from typing import Any
 import pytest
 from asyncpg.types import ServerVersion
 
+from matriarch.backup.postgresql.dump import copy_reader, directory_objects, parallel
+from matriarch.backup.postgresql.load import loader, restore
+from matriarch.backup.postgresql.logical.native import NATIVE
+from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import copy_reader, directory_objects, parallel
-from matriarch.engines.postgresql.load import loader, restore
-from matriarch.engines.postgresql.logical.native import NATIVE
-from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
-from matriarch.engines.postgresql.server import Session
-from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.jobs.spec import BackupTask, JobSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, manifest_reader, names
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Part
@@ -31,6 +31,7 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Session
 from tests.postgres.backup.bed import (
     CLUSTER,
     KEY,
@@ -147,7 +148,7 @@ def made(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -
     folder = tmp_path_factory.mktemp("directory") / "store"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(parallel, "RANGE_BYTES", 2 << 20)
-        patch.setattr("matriarch.engines.postgresql.dump.large_tables.LEAST", 0)
+        patch.setattr("matriarch.backup.postgresql.dump.large_tables.LEAST", 0)
         spread(local(folder), source, big)
     return folder
 

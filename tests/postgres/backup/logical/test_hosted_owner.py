@@ -12,16 +12,16 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CONTENT, KEY, Postgres, do_restore, in_loop, make_backup
 from tests.postgres.backup.physical.test_physical_cli import matriarch
 

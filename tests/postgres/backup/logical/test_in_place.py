@@ -13,16 +13,17 @@ from pathlib import Path
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.load import target as places
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.load import target as places
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Session
 from matriarch.jobs.result import Result
-from matriarch.jobs.spec import JobSpec, RestoreTask, ServerSpec
+from matriarch.jobs.spec import JobSpec, RestoreTask
 from matriarch.postgres.config.preload import CLOSED
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Session
 from tests.postgres.backup.bed import (
     CLUSTER,
     KEY,

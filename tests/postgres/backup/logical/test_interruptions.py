@@ -19,15 +19,16 @@ import pytest
 
 from dev import s3 as s3_server
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.dump import backup as engine
+from matriarch.backup.postgresql.load import loader
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.dump import backup as engine
-from matriarch.engines.postgresql.load import loader
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
-from matriarch.jobs.spec import BackupTask, JobSpec, ServerSpec
+from matriarch.jobs.spec import BackupTask, JobSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, manifest_reader
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores import s3 as s3_module

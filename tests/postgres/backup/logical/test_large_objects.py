@@ -8,8 +8,8 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from matriarch.engines.postgresql.logical import fingerprint
-from matriarch.engines.postgresql.logical.fingerprint import Difference
+from matriarch.backup.postgresql.logical import fingerprint
+from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.repository.manifest_body import LargeObjects
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, local, make_backup
 

@@ -13,12 +13,12 @@ from typing import Any
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.dump import copy_interleave, copy_reader, large_tables, sql_dump
+from matriarch.backup.postgresql.logical.native import NATIVE
+from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.engines.postgresql import server as server_module
-from matriarch.engines.postgresql.dump import copy_interleave, copy_reader, large_tables, sql_dump
-from matriarch.engines.postgresql.logical.native import NATIVE
-from matriarch.engines.postgresql.logical.row_checksum import RowChecksum
+from matriarch.sql import server as server_module
 from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_in, local, make_backup
 
 pytestmark = [

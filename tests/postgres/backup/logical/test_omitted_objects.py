@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.load.restore import compare_database
+from matriarch.backup.postgresql.logical import roles
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load.restore import compare_database
-from matriarch.engines.postgresql.logical import roles
-from matriarch.engines.postgresql.server import Session
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.sql.server import Session
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, load_by_hand, local, make_backup
 
 

@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, load_pem_private_key, pkcs12
 
 from matriarch.common.errors import Refused
-from matriarch.engines.postgresql.server import Server
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, in_loop
 from tests.postgres.backup.physical.test_physical_cli import matriarch
 from tests.postgres.pgbox import Authority

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.load.restore import restore
-from matriarch.engines.postgresql.server import Server
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, in_loop, make_backup
 
 ODD = '"one\n\'ténant"'

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.logical.fingerprint import Difference
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
-from matriarch.engines.postgresql.logical.sql_statements import Statements
+from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.repository import expire
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store

@@ -12,16 +12,16 @@ from typing import Any
 import asyncpg
 import pytest
 
+from matriarch.backup.postgresql.dump import backup as backup_module
+from matriarch.backup.postgresql.dump import database as dump_module
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.dump import backup as backup_module
-from matriarch.engines.postgresql.dump import database as dump_module
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.logical import fingerprint
-from matriarch.engines.postgresql.server import Server
-from matriarch.jobs.spec import ServerSpec
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import manifest_reader
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, local, make_backup
 
 pytestmark = pytest.mark.usefixtures("every_table_apart")
@@ -359,7 +359,7 @@ def test_a_name_that_would_command_psql_is_refused(target: Postgres, tmp_path: P
 def test_a_table_that_somebody_holds_is_not_waited_for_for_ever(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from matriarch.engines.postgresql import server as server_module
+    from matriarch.sql import server as server_module
 
     monkeypatch.setitem(server_module._SESSION, "lock_timeout", "500")
     source.sql("CREATE DATABASE held")

@@ -11,14 +11,15 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.dump import backup as engine
+from matriarch.backup.postgresql.dump import large_tables
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.engines.postgresql.dump import backup as engine
-from matriarch.engines.postgresql.dump import large_tables
-from matriarch.engines.postgresql.load import restore
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import Server
-from matriarch.jobs.spec import BackupTask, RestoreTask, ServerSpec
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.pipeline import Packer
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.pgbox import Box, Member
 

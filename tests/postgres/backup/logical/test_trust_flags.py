@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 
-from matriarch.engines.postgresql.dump.sql_dump import SqlDump
+from matriarch.backup.postgresql.dump.sql_dump import SqlDump
 from tests.insights.health.cli import matriarch
 from tests.postgres.backup.bed import make_backup
 

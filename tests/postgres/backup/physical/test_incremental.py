@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.basebackup import wal_summaries
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.wal_archive import expire as wal_expire
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup import wal_summaries
-from matriarch.engines.postgresql.recovery import unpacking
-from matriarch.engines.postgresql.wal_archive import expire as wal_expire
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget, VerifyTask
@@ -292,8 +292,8 @@ def test_a_parent_that_is_going_is_not_built_on(
     chain: tuple[Store, list[OpenedManifest]], server: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever deletes has written the tombstone: at the look before the choice, after it, and at the very end."""
+    from matriarch.backup.postgresql.basebackup import backup as engine
     from matriarch.common.errors import Unavailable
-    from matriarch.engines.postgresql.basebackup import backup as engine
 
     store, made = chain
     tombstone = catalog.tombstone_key(made[2].manifest)

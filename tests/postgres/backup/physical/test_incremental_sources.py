@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from matriarch.agent.postgres.bootstrap import _BACKUP_FUNCTIONS
-from matriarch.engines.postgresql.server import Server
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
 from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, physical_restore, started
@@ -164,7 +164,7 @@ import asyncio, sys
 from pathlib import Path
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_request
-from matriarch.engines.postgresql.basebackup import backup
+from matriarch.backup.postgresql.basebackup import backup
 source = Postgres(Path(sys.argv[1]))
 asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), source, max_increments=50)))
 """

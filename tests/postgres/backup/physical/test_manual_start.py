@@ -14,11 +14,11 @@ import pytest
 
 from dev.rootfs import Rootfs
 from matriarch.agent.postgres import processes
-from matriarch.engines.postgresql.basebackup import backup
-from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.engines.postgresql.server import Server
+from matriarch.backup.postgresql.basebackup import backup
+from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE
+from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.backup.physical.test_physical_cli import matriarch
 from tests.postgres.backup.physical.test_standalone_decryptor import decrypt

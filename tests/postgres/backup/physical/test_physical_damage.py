@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.basebackup import pack_plan
+from matriarch.backup.postgresql.recovery import restore, unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup import pack_plan
-from matriarch.engines.postgresql.recovery import restore, unpacking
 from matriarch.repository import catalog, expire
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import Retention
@@ -31,7 +31,7 @@ def made(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("physical") / "store"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(
-            "matriarch.engines.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, 8 << 20)
+            "matriarch.backup.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, 8 << 20)
         )
         # Does not compress, so that a pack has many chunks.
         source.sql(

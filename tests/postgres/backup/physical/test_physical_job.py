@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 
 from matriarch.agent.member_files import MemberFiles
+from matriarch.backup.postgresql.basebackup import backup as engine
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup import backup as engine
 from matriarch.jobs.result import exit_code
 from matriarch.jobs.runner import Job
-from matriarch.jobs.spec import BackupTask, Exit, JobSpec, ServerSpec, VerifyTask
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, VerifyTask
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local

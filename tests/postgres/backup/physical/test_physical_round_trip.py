@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.recovery import unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.recovery import unpacking
 from matriarch.repository import catalog
 from matriarch.repository.stores.base import Store
 from tests.postgres.backup.azurebed import azure

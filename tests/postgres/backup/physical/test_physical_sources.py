@@ -18,12 +18,12 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.basebackup import backup as engine
+from matriarch.backup.postgresql.basebackup.exclude import relation
+from matriarch.backup.postgresql.basebackup.pack_reader import PackReader
+from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, check
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.basebackup import backup as engine
-from matriarch.engines.postgresql.basebackup.exclude import relation
-from matriarch.engines.postgresql.basebackup.pack_reader import PackReader
-from matriarch.engines.postgresql.basebackup.page_checksums import PAGE, check
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
@@ -334,7 +334,7 @@ import asyncio, sys
 from pathlib import Path
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_request
-from matriarch.engines.postgresql.basebackup import backup
+from matriarch.backup.postgresql.basebackup import backup
 asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), Postgres(Path(sys.argv[1])))))
 """
 

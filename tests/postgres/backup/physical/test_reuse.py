@@ -13,15 +13,15 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.basebackup import pack_plan
+from matriarch.backup.postgresql.basebackup.exclude import CONTROL
+from matriarch.backup.postgresql.basebackup.file_map import FileMap, Pack
+from matriarch.backup.postgresql.recovery import restore, unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.engines.postgresql.basebackup import pack_plan
-from matriarch.engines.postgresql.basebackup.exclude import CONTROL
-from matriarch.engines.postgresql.basebackup.file_map import FileMap, Pack
-from matriarch.engines.postgresql.recovery import restore, unpacking
 from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
@@ -72,9 +72,7 @@ def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 @pytest.fixture(autouse=True, scope="module")
 def small_packs() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            "matriarch.engines.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, PACK)
-        )
+        patch.setattr("matriarch.backup.postgresql.basebackup.backup.packs", lambda files: pack_plan.packs(files, PACK))
         yield
 
 

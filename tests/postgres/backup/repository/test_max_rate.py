@@ -14,12 +14,13 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.dump import copy_reader
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
-from matriarch.engines.postgresql.dump import copy_reader
 from matriarch.jobs.result import Result
-from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RestoreTask, ServerSpec
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RestoreTask
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import names
 from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec

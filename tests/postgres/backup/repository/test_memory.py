@@ -14,7 +14,8 @@ import pytest
 
 from dev.s3 import S3Server
 from matriarch.jobs.result import Result
-from matriarch.jobs.spec import BackupTask, JobSpec, RestoreTask, ServerSpec, VerifyTask
+from matriarch.jobs.spec import BackupTask, JobSpec, RestoreTask, VerifyTask
+from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.backup.azurebed import azure_spec
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, s3_spec

@@ -12,12 +12,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
 from matriarch.cli.standalone.context import parse_store
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.recovery.unpacking import verify as verify_physical
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.repository.stores import s3

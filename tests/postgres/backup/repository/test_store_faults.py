@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 
 from dev.s3 import S3Server
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.wal_archive import key_rotation
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.engines.postgresql.load import loader
-from matriarch.engines.postgresql.recovery import unpacking
-from matriarch.engines.postgresql.wal_archive import key_rotation
 from matriarch.repository import catalog, expire, manifest_reader, names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import BackupName

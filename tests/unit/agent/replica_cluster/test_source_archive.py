@@ -22,6 +22,7 @@ from matriarch.agent.replica_cluster.source_follower import GONE_AFTER, SourceFo
 from matriarch.agent.state import PostgresState, StandbyState, StatusReport
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.backup.postgresql.wal_archive.report import FollowerReport
 from matriarch.common.errors import Unavailable
 from matriarch.controller.cluster.facts import agent
 from matriarch.controller.cluster.spec import desired_cluster, source_conflicts
@@ -32,7 +33,6 @@ from matriarch.decide.replica_cluster import promotion, source
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.replica_cluster.promotion import PromotionRequest
 from matriarch.decide.verdict import Readiness
-from matriarch.engines.postgresql.wal_archive.report import FollowerReport
 from matriarch.postgres.config.settings import StreamSettings, parse_stream, render_stream
 from matriarch.postgres.source_conninfo import receiver_conninfo
 from matriarch.postgres.timeline import Switch, WalPosition

@@ -5,11 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.common.insights import History, MetricPoint
 from matriarch.decide.autoscaling import requests
 from matriarch.decide.autoscaling.decision import Change
 from matriarch.decide.autoscaling.replicas import Load, ReplicaPolicy, next_count, total_load
 from matriarch.decide.autoscaling.volume import GIB, GrowthPolicy, VolumeUsage, next_size
+from matriarch.reports.insights import History, MetricPoint
 
 GROWTH = GrowthPolicy(max_bytes=100 * GIB, threshold=0.8, cooldown=timedelta(hours=6))
 REPLICAS = ReplicaPolicy(minimum=3, maximum=5, connections=50, cpu_cores=2, scale_down_seconds=300)

@@ -1,7 +1,7 @@
 """The report accounts for every part of a clean-up."""
 
-from matriarch.common.insights import Finding
 from matriarch.decide.maintenance.report import TaskResult, build_report, format_report
+from matriarch.reports.insights import Finding
 
 
 def test_no_deleted_row_line_or_finding_is_left_out():

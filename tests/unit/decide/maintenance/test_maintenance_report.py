@@ -7,12 +7,12 @@ from datetime import UTC, datetime
 import pytest
 
 from matriarch.common.documents import from_document, to_document
-from matriarch.common.insights import Finding, History, MetricPoint, Report, SkippedCheck
 from matriarch.decide.maintenance.cluster_checks import check_cluster, drill_result, plan_drills
 from matriarch.decide.maintenance.report import MAX_BYTES, RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import DAY, REVIEWS, Insights, review
 from matriarch.decide.maintenance.tasks import TASKS, of_kind
 from matriarch.insights.history import HistoryStore
+from matriarch.reports.insights import Finding, History, MetricPoint, Report, SkippedCheck
 
 GIB = 1 << 30
 

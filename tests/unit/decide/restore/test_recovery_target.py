@@ -14,6 +14,10 @@ from aiohttp import web
 from matriarch.agent.api import Api
 from matriarch.agent.instance import Instance
 from matriarch.agent.state import VolumeState
+from matriarch.backup.postgresql.recovery import plan as recovery_plan
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
+from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed
+from matriarch.backup.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.jobs import JobState
@@ -21,10 +25,6 @@ from matriarch.decide.restore.facts import Mode, Step
 from matriarch.decide.restore.pitr import Archive, Route
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.decide.restore.recovery_target import PATIENCE, SETTLED, is_settled, wait_for
-from matriarch.engines.postgresql.recovery import plan as recovery_plan
-from matriarch.engines.postgresql.recovery.plan import RecoveryPlan
-from matriarch.engines.postgresql.recovery.replay import NotReached, Replayed
-from matriarch.engines.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store

@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.backup.postgresql.recovery import system_identifier
+from matriarch.backup.postgresql.recovery.plan import target_of
+from matriarch.backup.postgresql.recovery.replay import NotReached, _error_from_log, _settings
+from matriarch.backup.postgresql.recovery.volume import RecoveryRequest, _archive
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.engines.postgresql.recovery import system_identifier
-from matriarch.engines.postgresql.recovery.plan import target_of
-from matriarch.engines.postgresql.recovery.replay import NotReached, _error_from_log, _settings
-from matriarch.engines.postgresql.recovery.volume import RecoveryRequest, _archive
 from matriarch.jobs.result import RecoverResult, Result, exit_code
 from matriarch.jobs.runner import reason_of
 from matriarch.jobs.spec import Exit, JobSpec, RecoverTask, RecoveryTarget

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.drill import physical
+from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.decide.restore.drill import LastDrill
 from matriarch.decide.restore.retention_hold import blocking_drill, hold_message
-from matriarch.engines.postgresql.drill import physical
-from matriarch.engines.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.kube.client import Object
 from tests.unit.support.backups_namespace import OFTEN, Namespace, backup, cluster, schedule
 

@@ -8,9 +8,9 @@ import pytest
 import yaml
 
 from dev.host import PROJECT
-from matriarch.common.audit import MAX_PER_KIND
 from matriarch.decide.security.facts import SecurityFacts
 from matriarch.decide.security.rules import audit_objects
+from matriarch.reports.audit import MAX_PER_KIND
 from matriarch.resources import names
 
 SAMPLE = list(yaml.safe_load_all((PROJECT / "manifests/samples/network-policy.yaml").read_text()))

@@ -3,10 +3,10 @@
 import pytest
 
 from matriarch.common.documents import from_document, to_document
-from matriarch.common.forecast import Forecasts
-from matriarch.common.insights import MetricPoint
 from matriarch.insights.forecast.report import build_forecasts
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Limits, Usage
+from matriarch.reports.forecast import Forecasts
+from matriarch.reports.insights import MetricPoint
 from tests.forecasts.history import write_past
 
 NOW = 20_000 * DAY + HOUR

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive import key_rotation
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.engines.postgresql.wal_archive import key_rotation
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
 from matriarch.repository import catalog, manifest_reader, ownership
 from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, key_warning, open_slots

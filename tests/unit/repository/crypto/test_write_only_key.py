@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.backup.postgresql.wal_archive import key_rotation
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.engines.postgresql.wal_archive import key_rotation
-from matriarch.engines.postgresql.wal_archive.keyring import Keyring
-from matriarch.engines.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.repository import catalog, manifest_reader, ownership
 from matriarch.repository.crypto import sealed_box
 from matriarch.repository.crypto.format import Opener, seal

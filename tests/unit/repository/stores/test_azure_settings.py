@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from matriarch.backup.sqlite.litestream.config import restore_config
 from matriarch.cli.standalone.context import parse_store
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.sqlite.litestream.config import restore_config
 from matriarch.repository.spec import AzureStore, StoreSpec
 from matriarch.repository.stores.azure_client import make_client
 from matriarch.repository.stores.azure_credentials import VARIABLES, AzureCredential, parse_credential

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from matriarch.backup.postgresql.dump.backup import estimate_stored_size
 from matriarch.common.units import quantity
-from matriarch.engines.postgresql.dump.backup import estimate_stored_size
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores import s3
 from matriarch.repository.stores import s3 as stores_s3

@@ -9,7 +9,8 @@ import pytest
 
 from matriarch.agent.postgres.facts import Paths
 from matriarch.jobs.result import RESULT_LIMIT
-from matriarch.jobs.spec import KEY_FOLDER, TLS_FOLDER, Exit
+from matriarch.jobs.spec import KEY_FOLDER, Exit
+from matriarch.postgres.server_spec import TLS_FOLDER
 from matriarch.repository.spec import STORE_FOLDER
 from matriarch.resources import names
 from matriarch.resources.jobs import job as module

@@ -11,6 +11,9 @@ from typing import Any
 
 import typer
 
+from matriarch.backup.postgresql.drill import run as engine
+from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
+from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
 from matriarch.cli.kubernetes.cluster import call
 from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys
@@ -18,9 +21,6 @@ from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
-from matriarch.engines.postgresql.drill import run as engine
-from matriarch.engines.postgresql.drill.job_handlers import summarize_drill
-from matriarch.engines.sqlite import drill as sqlite_engine
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object

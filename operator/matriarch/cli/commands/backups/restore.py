@@ -234,7 +234,7 @@ def restore(
             return
         modes.refuse(context, modes.RESTORE_TO)
         from matriarch.cli.standalone.backups import logical_restore
-        from matriarch.engines.postgresql.server import Server
+        from matriarch.sql.server import Server
 
         if in_place:
             server = terminal.call_or_exit(lambda: Server.from_url(to))

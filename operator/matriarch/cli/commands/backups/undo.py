@@ -78,7 +78,7 @@ def undo(
         usage("Give the NAME of a cluster, or --url and --store.")
     modes.refuse(context, {"namespace": "--namespace requires NAME."})
     from matriarch.cli.standalone.undo import LocalUndo
-    from matriarch.engines.postgresql.undo.run import UndoRequest
+    from matriarch.undo.run import UndoRequest
 
     local = LocalUndo(url, store, endpoint, key_file or [], folder, timeout, as_json)
     if transaction is None:

@@ -9,7 +9,7 @@ import typer
 from matriarch.cli import terminal
 from matriarch.cli.commands.target import NO_DATABASE, Url, database_url
 from matriarch.cli.options import Json, Name, Namespace, wants_json
-from matriarch.common.insights import Topic
+from matriarch.reports.insights import Topic
 
 
 def inspect(

@@ -6,6 +6,8 @@ import asyncio
 from datetime import timedelta
 from pathlib import Path
 
+from matriarch.backup.postgresql.wal_archive import expire as engine
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import cluster_store, parse_store, read_keys
@@ -13,8 +15,6 @@ from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
-from matriarch.engines.postgresql.wal_archive import expire as engine
-from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.factory import open_store

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from matriarch.backup.postgresql.verify import find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
 from matriarch.cli.terminal import ago, note, show, show_json
 from matriarch.common.progress import size
-from matriarch.engines.postgresql.verify import find_damaged_survivors
 from matriarch.repository import catalog, expire, ownership
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.stores.factory import open_store

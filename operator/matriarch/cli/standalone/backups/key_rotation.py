@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from matriarch.backup.postgresql.wal_archive import key_rotation
+from matriarch.backup.postgresql.wal_archive.key_rotation import DataKeyEntry
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import parse_store, read_keys
 from matriarch.cli.terminal import Exit, note, show, show_json
-from matriarch.engines.postgresql.wal_archive import key_rotation
-from matriarch.engines.postgresql.wal_archive.key_rotation import DataKeyEntry
 from matriarch.repository.crypto.keys import Kek, PassphraseKey
 from matriarch.repository.stores.factory import open_store
 

@@ -7,6 +7,11 @@ from datetime import UTC
 from pathlib import Path
 from typing import NamedTuple
 
+from matriarch.backup.postgresql.dump.database import translate_errors
+from matriarch.backup.postgresql.load import loader, restore
+from matriarch.backup.postgresql.load.naming import renamed_by_url
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable, restorable
+from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import (
@@ -23,12 +28,6 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
-from matriarch.engines.postgresql.dump.database import translate_errors
-from matriarch.engines.postgresql.load import loader, restore
-from matriarch.engines.postgresql.load.naming import renamed_by_url
-from matriarch.engines.postgresql.server import Server, Session
-from matriarch.engines.postgresql.wal_archive.restorable import Restorable, restorable
-from matriarch.engines.sqlite.compare import compare as compare_sqlite
 from matriarch.repository import catalog, failed_checks, lineage, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
@@ -37,6 +36,7 @@ from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server, Session
 
 
 class _State(NamedTuple):
@@ -179,7 +179,7 @@ def verify(
                     "Restore it to check them.",
                     reason=Reason.BAD_SPEC,
                 )
-            from matriarch.engines.postgresql.recovery.unpacking import verify as verify_physical
+            from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
 
             below.extend(await asyncio.to_thread(verify_physical, where, opened, tracker, stop, keys=keys))
             return opened, {}

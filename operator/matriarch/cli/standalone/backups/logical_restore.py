@@ -7,20 +7,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from matriarch.backup.postgresql import subscriptions
+from matriarch.backup.postgresql.load import created_roles, restore
+from matriarch.backup.postgresql.load.naming import renamed_by_url
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import cluster_store, format_progress, parse_store, read_keys, start_tracking
 from matriarch.cli.terminal import note, show, show_json
 from matriarch.common.jsonclass import encode
-from matriarch.engines.postgresql import subscriptions
-from matriarch.engines.postgresql.load import created_roles, restore
-from matriarch.engines.postgresql.load.naming import renamed_by_url
-from matriarch.engines.postgresql.load.request import RestoreRequest
-from matriarch.engines.postgresql.server import NoDatabase, Server, choose_server
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.names import new_id
 from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import NoDatabase, Server, choose_server
 
 
 def restore_to(

@@ -7,6 +7,12 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
+from matriarch.backup.postgresql.recovery import restore as physical_restore
+from matriarch.backup.postgresql.recovery.plan import early_end_message
+from matriarch.backup.postgresql.wal_archive import main as archive
+from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import (
     cluster_store,
@@ -23,12 +29,6 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, Target
-from matriarch.engines.postgresql.recovery import restore as physical_restore
-from matriarch.engines.postgresql.recovery.plan import early_end_message
-from matriarch.engines.postgresql.wal_archive import main as archive
-from matriarch.engines.postgresql.wal_archive.config import ArchiveConfig
-from matriarch.engines.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
-from matriarch.engines.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest

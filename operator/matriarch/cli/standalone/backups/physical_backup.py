@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from matriarch.backup.postgresql.basebackup import backup as engine
+from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import (
     describe,
@@ -15,10 +17,8 @@ from matriarch.cli.standalone.context import (
 )
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.progress import size
-from matriarch.engines.postgresql.basebackup import backup as engine
-from matriarch.engines.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.engines.postgresql.server import Server
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.sql.server import Server
 
 
 def backup(

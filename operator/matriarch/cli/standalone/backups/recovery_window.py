@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, show
-from matriarch.engines.postgresql.wal_archive.names import WalName
-from matriarch.engines.postgresql.wal_archive.restorable import Restorable
 from matriarch.postgres.lsn import format_lsn
 
 

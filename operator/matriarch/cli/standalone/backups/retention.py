@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from matriarch.backup.postgresql.verify import find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
 from matriarch.cli.terminal import Exit, note, show, show_json, usage
 from matriarch.common.cancellation import in_thread
-from matriarch.engines.postgresql.verify import find_damaged_survivors
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.crypto.keys import Kek

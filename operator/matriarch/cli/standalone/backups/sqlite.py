@@ -5,6 +5,9 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+from matriarch.backup.sqlite import backup as backup_engine
+from matriarch.backup.sqlite import identity, in_use
+from matriarch.backup.sqlite import restore as restore_engine
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import (
     cluster_store,
@@ -21,14 +24,12 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.engines.sqlite import backup as backup_engine
-from matriarch.engines.sqlite import database, identity, in_use
-from matriarch.engines.sqlite import restore as restore_engine
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.sqlite import database
 
 _NO_KEY = """\
 Backups are encrypted, and no key was given. If you have no key yet, create one:

@@ -7,6 +7,9 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.tables.restore import restore_tables
+from matriarch.backup.sqlite import tables as sqlite_tables
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys, start_tracking
 from matriarch.common.cancellation import in_thread
@@ -15,14 +18,11 @@ from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Target
-from matriarch.engines.postgresql.drill.recovered import RecoverySource
-from matriarch.engines.postgresql.server import Server
-from matriarch.engines.postgresql.tables.restore import restore_tables
-from matriarch.engines.sqlite import tables as sqlite_tables
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RecoveryTarget, TablesTask
 from matriarch.repository.names import new_id
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
 
 
 def restore(

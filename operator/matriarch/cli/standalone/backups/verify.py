@@ -7,6 +7,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from matriarch.backup.postgresql.verify import BackupVerification, read_all, system_of, verify_metadata
+from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification, verify_files
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.verify_report import StoreVerification, print_report, report_json
 from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
@@ -16,10 +20,6 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.engines.postgresql.verify import BackupVerification, read_all, system_of, verify_metadata
-from matriarch.engines.postgresql.wal_archive.listing import read_listing
-from matriarch.engines.postgresql.wal_archive.restorable import restorable
-from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification, verify_files
 from matriarch.repository import catalog, failed_checks, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store

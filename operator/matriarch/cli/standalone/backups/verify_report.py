@@ -7,16 +7,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from matriarch.backup.postgresql.verify import BackupVerification
+from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
+from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
 from matriarch.cli.standalone.context import describe
 from matriarch.cli.terminal import note, show
 from matriarch.common.progress import size
 from matriarch.decide.backup.failed_checks import FailedCheck
-from matriarch.engines.postgresql.verify import BackupVerification
-from matriarch.engines.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
-from matriarch.engines.postgresql.wal_archive.restorable import Restorable
-from matriarch.engines.postgresql.wal_archive.verify import ArchiveVerification
 from matriarch.repository.catalog import BrokenManifest
 from matriarch.repository.ownership import OWNER
 

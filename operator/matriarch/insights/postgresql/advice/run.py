@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.insights import SkippedCheck
 from matriarch.insights.postgresql.advice import unchecked
 from matriarch.insights.postgresql.advice.advisor import MIN_COST_SAVED, Advisor
 from matriarch.insights.postgresql.advice.candidates import Candidate
@@ -27,6 +26,7 @@ from matriarch.insights.postgresql.plans import Column, Scan, Table
 from matriarch.insights.postgresql.relations import read_columns
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.statements import Statement, name_queries
+from matriarch.reports.insights import SkippedCheck
 
 MAX_STATEMENTS = 40
 MAX_CANDIDATES = 200

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Literal
 
-from matriarch.common.sessions import Connection
 from matriarch.jobs.comparison_spec import MOST_FINDINGS, Comparison, Finding
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.compare import rows
 from matriarch.topology.pglogical.compare.rows import Versions, await_delivery, differing_rows, differs, read_versions
 from matriarch.topology.pglogical.compare.tables import ForeignKey, Key, Table, read_foreign_keys, read_tables

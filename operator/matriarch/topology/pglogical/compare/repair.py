@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import BinaryIO, cast
 
 from matriarch.common.errors import Refused
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical.compare.rows import await_delivery, differing_rows
 from matriarch.topology.pglogical.compare.tables import Table, read_tables

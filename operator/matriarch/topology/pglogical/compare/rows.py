@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 import asyncpg
 
 from matriarch.common.errors import Unavailable
-from matriarch.common.sessions import Connection
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.compare.tables import Key, Table
 from matriarch.topology.pglogical.pause import await_link

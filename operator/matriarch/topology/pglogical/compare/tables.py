@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from matriarch.common.sessions import Connection
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.sessions import Connection
 
 Key: TypeAlias = tuple[str, ...]  # the values of a row's key, as text
 

@@ -17,7 +17,6 @@ from dataclasses import replace
 from typing import TypeVar
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.engines.postgresql.server import Server
 from matriarch.migrations.drivers.base import Database, StepError, StepResult, Table, Timeouts
 from matriarch.migrations.drivers.postgresql import (
     _CREATE_HISTORY,
@@ -34,6 +33,7 @@ from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement
 from matriarch.migrations.steps import Step, block_code
 from matriarch.postgres.sql import quote
+from matriarch.sql.server import Server
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical import homes
 from matriarch.topology.pglogical.decide import next_settings

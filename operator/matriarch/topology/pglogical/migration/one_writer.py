@@ -8,13 +8,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import astuple, dataclass, field
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.sessions import Connection
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.drivers.base import StepError, Table
 from matriarch.migrations.drivers.postgresql import PostgresDatabase
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.statements import Statement, split_statements
 from matriarch.migrations.steps import Step
+from matriarch.sql.server import Session
+from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.migration import rows
 from matriarch.topology.pglogical.migration.seeds import Seed
 from matriarch.topology.pglogical.pause import SCHEMAS, SQL_ERRORS

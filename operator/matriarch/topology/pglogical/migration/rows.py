@@ -12,11 +12,11 @@ import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import TypeAlias
 
-from matriarch.engines.postgresql.row_security import all_rows_visible
-from matriarch.engines.postgresql.server import Session
 from matriarch.migrations.drivers.base import StepError
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.postgres.sql import quote
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Session
 
 log = logging.getLogger(__name__)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from matriarch.common.sessions import Connection
 from matriarch.migrations.steps import Step
+from matriarch.sql.sessions import Connection
 
 Seed: TypeAlias = tuple[str, int, int]  # a sequence, its own increment, and its next value
 

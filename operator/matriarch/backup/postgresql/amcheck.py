@@ -1,0 +1,37 @@
+"""Run pg_amcheck for restores and drills, as a subprocess that can be cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from matriarch.backup.postgresql.subprocesses import Subprocess
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Unavailable
+from matriarch.common.reasons import Reason
+
+_SAID = 2000  # Bytes kept from the start of pg_amcheck's output.
+
+
+async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: str, stop: StopFlag) -> None:
+    """Run pg_amcheck, with two jobs unless `options` sets another number.
+
+    Raises Corrupt (VerificationFailed) if it fails, with `what` and the start of the output in the message.
+    Raises Unavailable if it is killed, which is no evidence of a fault.
+    """
+    child = Subprocess(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
+    output = bytearray()
+
+    def work() -> int:
+        child.copy_out(lambda text: output.extend(text[: _SAID - len(output)]), stop.check, may_be_silent=True)
+        return child.wait(stop)
+
+    try:
+        code = await asyncio.to_thread(work)
+    finally:
+        await asyncio.to_thread(child.kill)
+    if code < 0:
+        raise Unavailable(f"pg_amcheck was killed by signal {-code} on {what}.", reason=Reason.TARGET_UNAVAILABLE)
+    if code != 0:
+        text = " ".join(output.decode(errors="replace").split())[:400] or child.complaint
+        raise Corrupt(f"pg_amcheck failed on {what}: {text}", reason=Reason.VERIFICATION_FAILED)

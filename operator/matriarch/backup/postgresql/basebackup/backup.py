@@ -1,0 +1,345 @@
+"""Run a physical backup, from the initial checks to writing the manifest.
+
+    Connecting  Check the key, store and server. Reserve WAL on the server and start backup mode.
+    Reading     Read every file into packs, in several threads.
+    Completing  Read pg_control and end backup mode. Store the required WAL, the map, and finally the manifest.
+
+A backup that is killed before the end has no manifest. The server cleans up when the session ends, and the sweep
+deletes the leftover objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from functools import partial
+
+from matriarch.backup.postgresql.basebackup import wal
+from matriarch.backup.postgresql.basebackup.delta import (
+    Delta,
+    ParentFile,
+    balanced_pack_size,
+    find_unchanged,
+    plan_relation_delta,
+    split_into_packs,
+)
+from matriarch.backup.postgresql.basebackup.exclude import CONTROL, is_logged
+from matriarch.backup.postgresql.basebackup.file_map import INCREMENTAL, VERSION, Directory, File, FileMap, Piece
+from matriarch.backup.postgresql.basebackup.objects import Sealing, folder
+from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, packs
+from matriarch.backup.postgresql.basebackup.pack_reader import order
+from matriarch.backup.postgresql.basebackup.packing import PackedFiles, PackWorkers
+from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
+from matriarch.backup.postgresql.basebackup.parent import ParentBackup, find_base, summaries_before
+from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
+from matriarch.backup.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
+from matriarch.backup.postgresql.basebackup.walk import Tree, walk
+from matriarch.backup.postgresql.databases import describe_largest
+from matriarch.backup.postgresql.origin import origin_of, require_system
+from matriarch.common.architecture import process_architecture
+from matriarch.common.cancellation import in_thread
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.postgres.lsn import format_lsn
+from matriarch.repository import catalog, lineage, manifest_reader, names, ownership
+from matriarch.repository.completion import Marker, complete, discard
+from matriarch.repository.crypto.format import SUITE
+from matriarch.repository.crypto.keys import Dek
+from matriarch.repository.manifest import FORMAT, Manifest, OpenedManifest
+from matriarch.repository.manifest_body import Body, DataObject, Details, Encryption, Lineage, Physical
+from matriarch.repository.manifest_reader import wrap_for_store
+from matriarch.repository.names import BackupName
+from matriarch.repository.pipeline import is_whole
+from matriarch.repository.stores.base import Store, clock_warnings
+from matriarch.sql.server import ServerFacts, Session, not_the_primary
+
+_SHOWN = 10  # Number of bad pages that the manifest's warnings name. The map lists all of them.
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """What to read: the `whole` files and the pages in `deltas`. The files in `same` are inherited unchanged."""
+
+    whole: tuple[DataFile, ...]
+    deltas: tuple[Delta, ...] = ()
+    same: Mapping[str, tuple[DataFile, ParentFile]] = field(default_factory=dict)
+
+    @property
+    def size(self) -> int:
+        return sum(f.size for f in self.whole) + sum(len(d.pages) * PAGE for d in self.deltas)
+
+
+async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
+    """Make the backup and return its manifest, which includes any warnings. Raises MatriarchError."""
+    if (done := await asyncio.to_thread(_finished, request)) is not None:
+        return done
+    chosen = request.chosen
+    name = names.attempt_of(chosen) if chosen else BackupName(datetime.now(UTC), names.new_id())
+    try:
+        try:
+            return await _backup(request, name)
+        except OSError as error:
+            raise Unavailable(
+                f"Cannot read the server's files: {error.strerror} ({error.filename or request.pgdata}).",
+                reason=Reason.SOURCE_UNAVAILABLE,
+            ) from error
+    except BaseException:
+        # Delete this attempt's objects now. If the process is killed instead, the sweep deletes them.
+        with contextlib.suppress(MatriarchError):
+            await asyncio.shield(in_thread(lambda: discard(request.store, name.id, folder(name.id))))
+        raise
+
+
+def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
+    """Return the manifest of an earlier attempt that completed and still has all its objects, or None."""
+    chosen, store = request.chosen, request.store
+    if chosen is None:
+        return None
+    store.check()
+    for manifest in catalog.read_catalog(store, lambda backup: backup.startswith(chosen.id)).manifests:
+        if manifest.body.kind == "physical" and names.is_attempt_of(manifest.name, chosen):
+            opened = manifest_reader.open_own(store, manifest, request.key)
+            if _all_objects_exist(store, opened.body):
+                return opened
+    return None
+
+
+async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedManifest:
+    if request.encryption and request.key is None:
+        raise Refused(
+            "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
+            reason=Reason.KEY_MISSING,
+        )
+    request.tracker.step("Connecting")
+    await asyncio.to_thread(request.store.check)
+    off = await asyncio.to_thread(clock_warnings, request.store)
+    started = names.timestamp(name.started)
+    async with connected(request.server) as session:
+        waits = partial(request.tracker.step, "Waiting for a checkpoint of the new timeline")
+        begun = await begin(session, request.pgdata, str(name), waits)
+        if request.primary_only and begun.facts.role == "standby":
+            raise not_the_primary(request.server.address)
+        require_system(request.cluster, begun.facts)
+        await asyncio.to_thread(ownership.claim, request.store, request.cluster, begun.facts.system_identifier, started)
+        sealing = await asyncio.to_thread(_sealing, request, name, begun.facts)
+        base, of_it = await _choose_parent(request, session, begun)
+        async with Marker(request.store, name.id, base.parent.body.id if base else None) as marker:
+            if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
+                of_it, base = Lineage(type="full", because=f"{base.parent.body.id} is being deleted."), None
+            tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
+            plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
+            request.tracker.step("Reading", bytes_total=plan.size)
+            workers = PackWorkers(request, sealing, begun, session.is_closed)
+            data = await in_thread(lambda: workers.read(packs(plan.whole)))
+            pack_size = balanced_pack_size(plan.deltas, request.workers)
+            pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
+            request.tracker.step("Completing")
+            # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
+            # ends.
+            control = await asyncio.to_thread(read_control, request.pgdata)
+            ended = await end(session, begun, request.pgdata)
+            databases = await describe_largest(session, begun.facts, format_lsn(ended.stop_lsn))
+            summaries = await summaries_before(session, begun, request.pgdata)
+            needed = wal.segments(begun.facts.timeline, begun.start_lsn, ended.stop_lsn, begun.segment_size)
+            system = begun.facts.system_identifier
+            history = await in_thread(lambda: wal.history(request.pgdata, begun.facts.timeline))
+            segments = await in_thread(lambda: wal.find(request.pgdata, needed, system, begun.segment_size))
+            logs = await in_thread(lambda: workers.read(packs([*history, *segments])))
+            last = await in_thread(lambda: workers.write({CONTROL: control, "backup_label": ended.label.encode()}))
+            if sum(p.piece.size for p in logs.parts) != sum(f.size for f in (*history, *segments)):
+                raise Unavailable(
+                    "WAL that the backup needs was removed while it was being read.", reason=Reason.SOURCE_CHANGED
+                )
+            contents = _contents(name, tree, plan, (data, pages, logs, last), ended.stop_lsn)
+            if of_it is not None:
+                of_it = replace(of_it, whole_size=contents.whole_size)
+            stored_map = await in_thread(lambda: workers.write_map(contents))
+            files = (*(f.path.rpartition("/")[2] for f in history), *needed)
+            read = (data, pages)
+            body = _body(
+                request, name, started, begun, sealing, contents, stored_map, read, ended.stop_lsn, files, of_it
+            )
+            body = _add_warnings(body, [*off, *tree.skipped[:_SHOWN]], contents)
+            details = Details(sections=(), databases=databases, role_passwords=True)
+            return await in_thread(
+                lambda: complete(
+                    request.store,
+                    body,
+                    details,
+                    sealing.dek,
+                    marker,
+                    [request.key] if request.key else [],
+                    lambda b: _all_objects_exist(request.store, b) and _has_parent(request.store, base),
+                    next_xid=ended.next_xid,
+                    architecture=process_architecture(),  # the files are read on the server's own machine
+                    summaries=summaries,
+                )
+            )
+
+
+async def _choose_parent(
+    request: PhysicalBackupRequest, session: Session, begun: BackupStart
+) -> tuple[ParentBackup | None, Lineage | None]:
+    """Return the parent of an incremental backup, if there is one, and the lineage for the manifest."""
+    if request.max_increments is None:
+        return None, None
+    request.tracker.step("Connecting")
+    request.tracker.note = "waiting for WAL summaries"
+    found = await find_base(
+        session,
+        begun,
+        store=request.store,
+        key=request.key if request.encryption else None,
+        pgdata=request.pgdata,
+        max_increments=request.max_increments,
+        stop=request.stop,
+    )
+    if isinstance(found, ParentBackup):
+        return found, found.lineage
+    return None, Lineage(type="full", because=found.because)
+
+
+def _has_parent(store: Store, base: ParentBackup | None) -> bool:
+    return base is None or lineage.is_parent_intact(store, base.parent)
+
+
+def _plan(request: PhysicalBackupRequest, tree: Tree, base: ParentBackup | None, segment_blocks: int) -> _Plan:
+    files = sorted(tree.files, key=order)
+    if base is None:
+        return _Plan(tuple(files))
+    deltas = {d.file.path: d for f in files if (d := plan_relation_delta(f, base.files, base.changes, segment_blocks))}
+    others = {f.path: f for f in files if f.path not in deltas}
+    compared = [f for f in others.values() if not is_logged(f.path)]
+    same = find_unchanged(request.pgdata, compared, base.files, request.stop.check)
+    return _Plan(
+        tuple(f for f in others.values() if f.path not in same),
+        tuple(deltas.values()),
+        {path: (others[path], known) for path, known in same.items()},
+    )
+
+
+def _sealing(request: PhysicalBackupRequest, name: BackupName, facts: ServerFacts) -> Sealing:
+    dek = Dek.generate() if request.encryption else None
+    encryption = None
+    if dek is not None:
+        assert request.key is not None
+        encryption = Encryption(suite=SUITE, dek=dek.id, slots=(wrap_for_store(request.store, request.key, dek),))
+    origin = origin_of(request.cluster, facts)
+    return Sealing(backup_id=name.id, origin=origin, dek=dek, encryption=encryption)
+
+
+def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[PackedFiles], stop_lsn: int) -> FileMap:
+    rounds = tuple(rounds)
+    pieces: dict[str, list[Piece]] = {}
+    found: dict[str, DataFile] = {}
+    for part in (p for r in rounds for p in r.parts):
+        found[part.file.path] = part.file
+        some = pieces.setdefault(part.file.path, [])
+        if part.piece.size:
+            some.append(part.piece)
+    deltas = {d.file.path: d for d in plan.deltas}
+    # Files with no pages to read were never opened. If one was dropped in the meantime, replay drops it again.
+    found |= {path: d.file for path, d in deltas.items() if not len(d.pages)}
+    found |= {path: file for path, (file, _) in plan.same.items()}
+    files = []
+    for path in sorted(found):
+        file, of_it = found[path], tuple(sorted(pieces.get(path, ()), key=lambda p: p.offset))
+        made = File(path=path, size=of_it[-1].end if of_it else 0, mtime=file.mtime, mode=file.mode, pieces=of_it)
+        if (delta := deltas.get(path)) is not None:
+            # Use the size from the directory walk. If the file was truncated since, replay truncates it again.
+            made = replace(made, size=file.size, inherits=delta.inherits)
+        elif path in plan.same:
+            made = replace(made, size=file.size, inherits=file.size, sha256=plan.same[path][1].sha256)
+        files.append(made)
+    findings = [f for r in rounds for f in r.findings]
+    bad = [page for f in findings for page in f.bad]
+    # Only pages written during the backup are exempt from the checksum. An LSN after its end means corruption.
+    bad += [
+        f"near {f.newest_in}: a page has LSN {format_lsn(f.newest)}, which is after the end of the backup"
+        for f in findings
+        if f.newest > stop_lsn
+    ]
+    return FileMap(
+        version=INCREMENTAL if deltas or plan.same else VERSION,
+        backup=name.id,
+        directories=tuple(Directory(path=f.path, mode=f.mode) for f in tree.folders),
+        files=tuple(files),
+        packs=tuple(p for r in rounds for p in r.packs),
+        bad_pages=tuple(sorted(bad)),
+    )
+
+
+def _body(
+    request: PhysicalBackupRequest,
+    name: BackupName,
+    started: str,
+    begun: BackupStart,
+    sealing: Sealing,
+    contents: FileMap,
+    stored_map: DataObject,
+    data: tuple[PackedFiles, ...],
+    stop_lsn: int,
+    needed: tuple[str, ...],
+    of_it: Lineage | None,
+) -> Body:
+    checked = sum(f.pages for r in data for f in r.findings)
+    physical = Physical(
+        start_lsn=format_lsn(begun.start_lsn),
+        stop_lsn=format_lsn(stop_lsn),
+        timeline=begun.facts.timeline,
+        wal=needed,
+        wal_segment_size=begun.segment_size,
+        files=len(contents.files),
+        size=contents.size,
+        packs=len(contents.packs),
+        stored_size=sum(p.stored_size for p in contents.packs),
+        pages="suspect" if contents.bad_pages else "passed" if begun.checksums else "off",
+        pages_checked=checked,
+        bad_pages=len(contents.bad_pages),
+        zstd_level=request.level,
+        lineage=of_it,
+    )
+    return Body(
+        format=FORMAT,
+        kind="physical",
+        sequence=0,
+        previous=None,
+        id=name.id,
+        name=str(name),
+        file=str(name),
+        started=started,
+        finished="",
+        resource=request.resource,
+        schedule=request.schedule,
+        scheduled_for=request.scheduled_for,
+        origin=sealing.origin,
+        snapshot_lsn=physical.stop_lsn,
+        encryption=sealing.encryption,
+        object=stored_map,
+        tables=0,
+        rows=0,
+        warnings=(),
+        details="",
+        physical=physical,
+    )
+
+
+def _add_warnings(body: Body, warnings: list[str], contents: FileMap) -> Body:
+    if body.encryption is None:
+        warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
+    if body.physical is not None and body.physical.pages == "off":
+        warnings.append("Data checksums are disabled on the server, so its pages were not checked for corruption.")
+    if contents.bad_pages:
+        some = "; ".join(contents.bad_pages[:_SHOWN])
+        warnings.append(
+            f"Suspect: {len(contents.bad_pages)} pages failed checksum verification ({some}). The backup is "
+            "kept but does not count as a good backup; check the server's disk."
+        )
+    return replace(body, warnings=tuple(warnings))
+
+
+def _all_objects_exist(store: Store, body: Body) -> bool:
+    return catalog.is_complete(store, Manifest(body, "")) and is_whole(store, body.object)

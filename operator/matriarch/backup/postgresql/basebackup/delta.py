@@ -1,0 +1,149 @@
+"""Decide what an incremental backup reads: the changed pages of relations, and other changed files in full.
+
+WAL summaries are the only source for which pages have changed:
+
+- The page LSN is not reliable. Pages written without their own WAL record may have an old LSN, for example after CREATE
+  DATABASE with FILE_COPY, an extension with zeros, or reuse of a dropped relation's file number.
+- Comparing page hashes would require reading every page and storing a hash for each.
+- Without data checksums, hint bit changes are not logged and are missed. That is harmless: PostgreSQL sets them again,
+  and a page torn by such a write is still valid. With checksums, PostgreSQL logs the page first.
+- Every write since the start of the parent is in a summary, so pages that are torn in the parent are read again.
+
+Other files are compared by SHA-256, because modification times and sizes are unreliable. All of this is safe only
+within one WAL history of one database system, which `decide/backup/chain.py` ensures.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+
+from matriarch.backup.postgresql.basebackup.exclude import is_logged, relation
+from matriarch.backup.postgresql.basebackup.file_map import File, FileMap
+from matriarch.backup.postgresql.basebackup.objects import FRAME
+from matriarch.backup.postgresql.basebackup.pack_plan import PACK, DataFile, FileRange
+from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
+from matriarch.backup.postgresql.basebackup.safe_open import open_inside
+from matriarch.backup.postgresql.basebackup.wal_summaries import Changes, Pages
+
+_SMALLEST_PACK = 4 << 20  # bytes
+_NEARLY = 0.9  # If more than this fraction of a file's pages must be read, the whole file is read.
+
+
+@dataclass(frozen=True, slots=True)
+class ParentFile:
+    """A file in the parent backup. `sha256` is None if the map has no digest of the whole file."""
+
+    size: int
+    sha256: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Delta:
+    """The `pages` to read from a file, by number within it. The rest of its first `inherits` bytes is inherited."""
+
+    file: DataFile
+    pages: Pages
+    inherits: int
+
+
+def known_files(parent: FileMap) -> dict[str, ParentFile]:
+    return {f.path: ParentFile(f.size, _digest(f)) for f in parent.files}
+
+
+def _digest(file: File) -> str | None:
+    if file.sha256 is not None:
+        return file.sha256
+    if len(file.pieces) == 1 and file.pieces[0].size == file.size and not file.inherits:
+        return file.pieces[0].sha256
+    return None
+
+
+def plan_relation_delta(
+    found: DataFile, known: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
+) -> Delta | None:
+    """Return the pages to read from a relation file. Pure.
+
+    None means that the whole file must be read, or that its changes are not WAL-logged by page. Pages beyond the
+    relation's smallest size since the parent, or beyond the end of the parent's file, are read even if no summary names
+    them. The parent's page with the same number, if any, is a different page.
+    """
+    part = relation(found.path)
+    before = known.get(found.path)
+    if part is None or not is_logged(found.path) or before is None or found.size % PAGE or before.size % PAGE:
+        return None
+    folder = found.path.split("/")
+    database = 0 if folder[0] == "global" else int(folder[1])
+    if changes.is_new(database):
+        return None
+    first, total = part.segment * segment_blocks, found.size // PAGE
+    if total > segment_blocks:
+        return None
+    kept = min(total, before.size // PAGE)
+    touched: Pages = np.empty(0, np.uint32)
+    if (fork := changes.of(database, int(part.node))) is not None:
+        kept = min(kept, max(0, fork.limit - first))
+        touched = fork.pages(first, first + kept) - np.uint32(first)
+    pages = np.concatenate((touched, np.arange(kept, total, dtype=np.uint32)))
+    if not kept or len(pages) > _NEARLY * total:
+        return None
+    return Delta(found, pages, kept * PAGE)
+
+
+def find_unchanged(
+    root: Path, files: Iterable[DataFile], known: Mapping[str, ParentFile], check: Callable[[], None]
+) -> dict[str, ParentFile]:
+    """Read `files` and return those whose content is the same as in the parent."""
+    same = {}
+    for file in files:
+        check()
+        before = known.get(file.path)
+        if before is None or before.sha256 is None or before.size != file.size or not file.size:
+            continue
+        if _sha256(root, file.path, file.size) == before.sha256:
+            same[file.path] = before
+    return same
+
+
+def _sha256(root: Path, path: str, size: int) -> str | None:
+    digest, buffer, done = hashlib.sha256(), memoryview(bytearray(min(FRAME, size))), 0
+    try:
+        with os.fdopen(open_inside(root, path), "rb", buffering=0) as file:
+            while count := file.readinto(buffer):
+                digest.update(buffer[:count])
+                done += count
+                if done > size:
+                    return None
+    except FileNotFoundError:
+        return None
+    return digest.hexdigest() if done == size else None
+
+
+def balanced_pack_size(deltas: Iterable[Delta], workers: int) -> int:
+    """Return a pack size that gives each worker an equal share of the pages, unless they are very few. Pure."""
+    pages = sum(len(delta.pages) for delta in deltas)
+    rounds = max(1, math.ceil(pages * PAGE / PACK / workers))
+    return max(_SMALLEST_PACK, math.ceil(pages / (rounds * workers)) * PAGE)
+
+
+def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
+    """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
+    held: list[FileRange] = []
+    remaining = limit // PAGE
+    for delta in deltas:
+        pages = delta.pages
+        while len(pages):
+            some, pages = pages[:remaining], pages[remaining:]
+            held.append(FileRange(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
+            remaining -= len(some)
+            if not remaining:
+                yield tuple(held)
+                held, remaining = [], limit // PAGE
+    if held:
+        yield tuple(held)

@@ -1,0 +1,135 @@
+"""Upload the server's files as packs, in several threads, and write their map."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import zstandard
+
+from matriarch.backup.postgresql.basebackup.file_map import FileMap, Pack, Piece
+from matriarch.backup.postgresql.basebackup.objects import FRAME, ObjectWriter, Sealing
+from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, FileRange
+from matriarch.backup.postgresql.basebackup.pack_reader import PackReader, PageFindings, PageRule, Part
+from matriarch.backup.postgresql.basebackup.session import BackupStart
+from matriarch.common.errors import Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.common.workers import work
+from matriarch.repository.crypto.format import CHUNK_LOG2
+from matriarch.repository.manifest_body import DataObject
+from matriarch.repository.stores.base import ObjectExists
+
+if TYPE_CHECKING:
+    from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
+
+
+@dataclass(frozen=True, slots=True)
+class PackedFiles:
+    """The packs that one or more rounds of workers have stored."""
+
+    packs: tuple[Pack, ...]
+    parts: tuple[Part, ...]
+    findings: tuple[PageFindings, ...]
+
+
+class PackWorkers:
+    """The worker pool that writes a backup's packs. Pack numbers continue from one round to the next."""
+
+    def __init__(
+        self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
+    ) -> None:
+        self._request, self._sealing, self._gone = request, sealing, gone
+        self._rule = PageRule(begun.start_lsn, begun.segment_blocks) if begun.checksums else None
+        self._next = 0
+
+    def read(self, objects: Iterable[tuple[FileRange, ...]]) -> PackedFiles:
+        readers: list[PackReader] = []
+
+        def make() -> _Worker:
+            reader = PackReader(self._request.pgdata, self._rule, self._progress)
+            readers.append(reader)
+            return _Worker(self, reader, self._compressor(), first)
+
+        first = self._next
+        done = work(objects, self._request.workers, make, self._request.stop)
+        self._next += len(done)
+        return PackedFiles(
+            tuple(p for p, _ in done), tuple(p for _, some in done for p in some), tuple(r.findings for r in readers)
+        )
+
+    def write(self, files: dict[str, bytes]) -> PackedFiles:
+        """Store files whose content is already in memory as one pack."""
+        number, at, parts = self._next, 0, []
+        with self.writer(number, self._compressor()) as writer:
+            for path, data in files.items():
+                writer.write(data)
+                piece = Piece(pack=number, at=at, offset=0, size=len(data), sha256=hashlib.sha256(data).hexdigest())
+                parts.append(Part(DataFile(path, len(data), int(datetime.now(UTC).timestamp()), 0o600), piece))
+                at += len(data)
+            pack = finished(writer)
+        self._next += 1
+        return PackedFiles((pack,), tuple(parts), ())
+
+    def write_map(self, contents: FileMap) -> DataObject:
+        text = contents.to_json()
+        path = self._sealing.map
+        context = self._sealing.context(path, "map")
+        with ObjectWriter(
+            self._request.store, path, context, self._sealing, self._compressor(), estimate=len(text)
+        ) as writer:
+            for at in range(0, len(text), FRAME):
+                writer.write(text[at : at + FRAME])
+            pack = finished(writer)
+        return DataObject(
+            path=path,
+            object_id=pack.object_id,
+            stored_size=pack.stored_size,
+            stored_sha256=pack.stored_sha256,
+            text_size=len(text),
+            text_sha256=hashlib.sha256(text).hexdigest(),
+            codec="zstd",
+            chunk_log2=CHUNK_LOG2 if self._sealing.dek is not None else None,
+        )
+
+    def writer(self, number: int, compressor: zstandard.ZstdCompressor) -> ObjectWriter:
+        path = self._sealing.pack(number)
+        context = self._sealing.context(path, "pack")
+        return ObjectWriter(self._request.store, path, context, self._sealing, compressor, estimate=FRAME)
+
+    def _compressor(self) -> zstandard.ZstdCompressor:
+        return zstandard.ZstdCompressor(level=self._request.level)
+
+    def _progress(self, count: int) -> None:
+        self._request.stop.check()
+        if self._gone():  # Backup mode and the slot end with the session, and the volume may be needed on another node.
+            raise Unavailable(
+                "The server closed the backup session while its files were being read.", reason=Reason.SOURCE_CHANGED
+            )
+        self._request.tracker.add(count)
+
+
+@dataclass(frozen=True, slots=True)
+class _Worker:
+    workers: PackWorkers
+    reader: PackReader
+    compressor: zstandard.ZstdCompressor
+    first: int
+
+    def __call__(self, index: int, stretches: tuple[FileRange, ...]) -> tuple[Pack, list[Part]]:
+        number = self.first + index
+        with self.workers.writer(number, self.compressor) as writer:
+            parts = self.reader.read(number, stretches, writer)
+            return finished(writer), parts
+
+
+def finished(writer: ObjectWriter) -> Pack:
+    try:
+        return writer.finish()
+    except ObjectExists as error:
+        raise Unavailable(
+            f"{error} already exists in the store because another backup used the same name; try again.",
+            reason=Reason.STORE_UNAVAILABLE,
+        ) from None

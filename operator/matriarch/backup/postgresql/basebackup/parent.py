@@ -1,0 +1,246 @@
+"""Choose the parent of an incremental backup.
+
+The parent must be intact, and WAL summaries must cover everything since it began. Any doubt results in `FullBackup`
+with a reason. Only an unavailable store fails the backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import asyncpg
+
+from matriarch.backup.postgresql.basebackup import wal_summaries
+from matriarch.backup.postgresql.basebackup.delta import ParentFile, known_files
+from matriarch.backup.postgresql.basebackup.session import BackupStart, retry_on_conflict, translate_errors
+from matriarch.backup.postgresql.basebackup.wal_summaries import Changes
+from matriarch.backup.postgresql.recovery.unpacking import read_map
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.decide.backup.chain import (
+    FullBackup,
+    ParentCandidate,
+    SourceServer,
+    WalRange,
+    choose_parent,
+    covering_summaries,
+    find_divergence,
+    required_wal_ranges,
+)
+from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.postgres.timeline import Switch, history_file, parse_history
+from matriarch.repository import catalog, lineage, manifest_reader
+from matriarch.repository.catalog import Catalog
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import Lineage
+from matriarch.repository.stores.base import Store
+from matriarch.sql.server import Session
+
+_MAX_CANDIDATES = 5  # Number of newest backups to consider, each with its whole chain.
+_PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
+_AT_MOST = 900.0
+_SOON = 5.0
+_MIN_VERSION = 170000  # The first server version with summarize_wal.
+
+
+@dataclass(frozen=True, slots=True)
+class ParentBackup:
+    """The backup to build on. `files` are its files, and `changes` are the relation changes since it began."""
+
+    parent: Manifest
+    lineage: Lineage
+    files: Mapping[str, ParentFile]
+    changes: Changes
+
+
+async def find_base(
+    session: Session,
+    begun: BackupStart,
+    *,
+    store: Store,
+    key: Kek | None,
+    pgdata: Path,
+    max_increments: int,
+    stop: StopFlag,
+) -> ParentBackup | FullBackup:
+    """Return the parent backup, or the reason for a full backup. Raises Unavailable if the store fails."""
+    if begun.facts.version_number < _MIN_VERSION:
+        return FullBackup(f"PostgreSQL {begun.facts.version} has no WAL summaries; they require version 17.")
+    with translate_errors():
+        reached = begun.start_lsn
+        if begun.facts.role == "standby":
+            replayed = await retry_on_conflict(
+                lambda: session.fetchval("SELECT pg_catalog.pg_last_wal_replay_lsn()::text")
+            )
+            reached = max(reached, parse_lsn(str(replayed)))
+    line = await asyncio.to_thread(_read_timeline_history, pgdata, begun.facts.timeline)
+    if isinstance(line, FullBackup):
+        return line
+    source = SourceServer(
+        system=begun.facts.system_identifier,
+        timeline=begun.facts.timeline,
+        line=line,
+        start=begun.start_lsn,
+        reached=reached,
+        encrypted=key is not None,
+        checksums=begun.checksums,
+    )
+    known = await asyncio.to_thread(catalog.read_catalog, store)
+    found = await in_thread(lambda: candidates(store, known, [key] if key else []))
+    parent = choose_parent(found, source, max_increments)
+    if isinstance(parent, FullBackup):
+        return parent
+    files = await _summaries(session, pgdata, required_wal_ranges(parent, source), stop)
+    if isinstance(files, FullBackup):
+        return files
+    manifest = next(m for m in known.manifests if m.body.id == parent.id)
+    own = await asyncio.to_thread(wal_summaries.newest_digests, pgdata, parent.timeline, parent.start)
+    if (other := find_divergence(_covered(manifest.summaries), _covered(own))) is not None:
+        return FullBackup(
+            f"This server was rolled back: its WAL from {other} has changed since backup {parent.id} was made."
+        )
+    try:
+        changes = await in_thread(partial(wal_summaries.read, files))
+    except Unavailable as error:
+        return FullBackup(f"{str(error)[0].upper()}{str(error)[1:]}.")
+    return await in_thread(lambda: _base(store, manifest, key, changes))
+
+
+def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -> ParentBackup | FullBackup:
+    try:
+        opened = manifest_reader.open_manifest(store, manifest, [key] if key else [])
+        _, contents = read_map(store, opened)
+    except (Corrupt, Refused) as error:
+        return FullBackup(f"{manifest.body.id} cannot be used as the parent backup: {error}")
+    physical = manifest.body.physical
+    assert physical is not None
+    own = physical.lineage
+    of_it = Lineage(
+        type="incremental",
+        parent=manifest.body.id,
+        parent_sha256=manifest.sha256,
+        full=own.full if own is not None and own.type == "incremental" else manifest.body.id,
+        increments=(own.increments if own is not None else 0) + 1,
+    )
+    return ParentBackup(manifest, of_it, known_files(contents), changes)
+
+
+def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[ParentCandidate]:
+    """Return the newest physical backups, newest first. Each one's whole chain is checked, but no data is read."""
+    keys = tuple(keys)
+    physical = [m for m in known.manifests if m.body.physical is not None]
+    inspector = lineage.ChainInspector(store, known, keys)
+    return [_candidate(m, inspector) for m in physical[:_MAX_CANDIDATES]]
+
+
+def _candidate(manifest: Manifest, inspector: lineage.ChainInspector) -> ParentCandidate:
+    body = manifest.body
+    assert body.physical is not None
+    own = body.physical.lineage
+    try:
+        start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
+        fault = inspector.fault(body.id, strict=True)
+    except ValueError:
+        start, stop, fault = 0, 0, "its start or stop LSN is invalid"
+    return ParentCandidate(
+        id=body.id,
+        system=body.origin.system_identifier,
+        timeline=body.physical.timeline,
+        start=start,
+        stop=stop,
+        increments=own.increments if own is not None else 0,
+        encrypted=body.encryption is not None,
+        checksums=body.physical.pages != "off",
+        fault=fault,
+    )
+
+
+def _read_timeline_history(pgdata: Path, timeline: int) -> tuple[Switch, ...] | FullBackup:
+    if timeline == 1:
+        return ()
+    try:
+        return parse_history(timeline, (pgdata / "pg_wal" / history_file(timeline)).read_text())
+    except (OSError, ValueError) as error:
+        return FullBackup(f"Cannot read the history of timeline {timeline}: {error}.")
+
+
+async def _summaries(
+    session: Session, pgdata: Path, wanted: tuple[WalRange, ...], stop: StopFlag
+) -> list[Path] | FullBackup:
+    """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
+    ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
+    pauses = _pauses()
+    while True:
+        stop.check()
+        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
+        found = covering_summaries(wanted, there)
+        if not isinstance(found, WalRange):
+            if found and found[0].start != wanted[0].start:
+                # Summaries and backups both start at checkpoints. A mismatch means that the server was rolled back, for
+                # example from a volume snapshot, and has since written different WAL. The backup would inherit pages
+                # from the abandoned history.
+                return FullBackup(
+                    f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent backup started."
+                )
+            return [there[s] for s in found]
+        if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+            return FullBackup(f"summarize_wal is off and no WAL summary covers {found}.")
+        if any(s.timeline >= found.timeline and s.start > found.start for s in there):
+            return FullBackup(
+                f"No WAL summary covers {found}: summarize_wal was off at the time, or wal_summary_keep_time "
+                "has expired."
+            )
+        now = f"{len(there)} {await _progress(session)}"
+        if now != last:
+            last, patience = now, time.monotonic() + _PATIENCE
+        if time.monotonic() > min(patience, ends):
+            return FullBackup(f"The server has not summarized {found} yet; check its log.")
+        await asyncio.sleep(next(pauses))
+
+
+async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -> dict[str, str]:
+    """Return the summary digests that a later backup must find again (see `wal_summaries.newest_digests`).
+
+    The result is empty if the server has no summaries. The summary that ends at the start of this backup appears
+    shortly after that checkpoint, so this waits briefly for it.
+    """
+    ends = time.monotonic() + _SOON
+    pauses = _pauses()
+    while True:
+        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
+        late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
+        if not late or time.monotonic() > ends:
+            return await asyncio.to_thread(wal_summaries.newest_digests, pgdata, begun.facts.timeline, begun.start_lsn)
+        with translate_errors():
+            if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
+                ends = 0.0
+        await asyncio.sleep(next(pauses))
+
+
+def _pauses() -> Iterator[float]:
+    """Yield the seconds between polls. A checkpoint wakes the summarizer, so its file usually appears at once."""
+    pause = 0.01
+    while True:
+        yield pause
+        pause = min(pause * 1.5, 0.5)
+
+
+def _covered(summaries: Mapping[str, str]) -> dict[WalRange, str]:
+    return {
+        covered: digest
+        for name, digest in summaries.items()
+        if (covered := wal_summaries.parse_summary_name(name)) is not None
+    }
+
+
+async def _progress(session: Session) -> str:
+    try:
+        return str(await session.fetchval("SELECT pending_lsn::text FROM pg_catalog.pg_get_wal_summarizer_state()"))
+    except asyncpg.PostgresError:
+        return ""

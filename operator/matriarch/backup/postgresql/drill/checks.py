@@ -1,0 +1,151 @@
+"""Check a restored server in a drill: it has tables, pg_amcheck passes, and the user's queries succeed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.backup.postgresql import amcheck as pg_amcheck
+from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.logical.fingerprint import find_tables
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.jobs.drill_spec import Amcheck, DrillQuery
+from matriarch.postgres.sql import quote
+from matriarch.sql.server import Session
+
+_SHOWN = 100  # Characters of a value that a message shows.
+_AHEAD = 100  # Rows of a query result that are held in memory at once.
+_LET_GO = 10.0  # Seconds to wait beyond a query's own timeout.
+
+
+@dataclass(frozen=True, slots=True)
+class ContentSummary:
+    databases: int
+    tables: int
+
+
+async def count_contents(place: TemporaryServer) -> ContentSummary:
+    """Count the user's databases and tables.
+
+    Raises Corrupt (EmptyBackup) if there is no table, because an empty server would pass every integrity check.
+    """
+    session = await place.server.connect("postgres", name="matriarch drill")
+    try:
+        names = [
+            r[0]
+            for r in await session.fetch(
+                "SELECT datname FROM pg_catalog.pg_database "
+                "WHERE datallowconn AND datname NOT IN ('template0', 'template1') ORDER BY datname"
+            )
+        ]
+    finally:
+        await session.close(timeout=5)
+    tables = 0
+    for name in names:
+        session = await place.server.connect(name, name="matriarch drill")
+        try:
+            tables += len(await find_tables(session))
+        finally:
+            await session.close(timeout=5)
+    if tables == 0:
+        raise Corrupt(
+            "The restored server has no user tables: the server was empty or had already lost its data when "
+            "it was backed up. Check the cluster and its earlier backups.",
+            reason=Reason.EMPTY_BACKUP,
+        )
+    return ContentSummary(len(names), tables)
+
+
+async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
+    """Run pg_amcheck on every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
+    options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
+    await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "the restored data", stop)
+
+
+async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
+    """Run the user's queries, each in a read-only transaction, as a role that can read everything but not write.
+
+    Raises Refused (QueryFailed), naming the query.
+    """
+    if not queries:
+        return
+    role = f"matriarch_drill_{secrets.token_hex(4)}"
+    session = await place.server.connect("postgres", name="matriarch drill")
+    try:
+        await session.execute(f"CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor")
+        there = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database WHERE datallowconn")}
+        for name in {q.database for q in queries} & there:
+            await session.execute(f"GRANT CONNECT ON DATABASE {quote(name)} TO {role}")
+            await session.execute(f"ALTER DATABASE {quote(name)} CONNECTION LIMIT -1")
+    finally:
+        await session.close(timeout=5)
+    for query in queries:
+        if query.database not in there:
+            raise _failed(query, f"the backup has no database {query.database}")
+        await _run_query(place, role, query)
+
+
+async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> None:
+    limit = str(round(query.timeout * 1000))
+    given = {"default_transaction_read_only": "on", "statement_timeout": limit, "application_name": "matriarch drill"}
+    session: Session | None = None
+    try:
+        async with asyncio.timeout(query.timeout + _LET_GO):
+            session = made = await asyncpg.connect(
+                host=str(place.sockets),
+                user=role,
+                database=query.database,
+                statement_cache_size=0,
+                connection_class=Session,
+                server_settings=given,
+            )
+            async with made.transaction(readonly=True):
+                # Override any value that ALTER DATABASE or ALTER ROLE has set.
+                await made.execute(f"SET LOCAL statement_timeout = {limit}")
+                why = await (_compare(made, query) if query.expect is not None else _check_true(made, query))
+    except TimeoutError:
+        raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise _failed(query, safe_error_text(error)) from error
+    finally:
+        if session is not None:
+            with contextlib.suppress(Exception):
+                await session.close(timeout=5)
+    if why is not None:
+        raise _failed(query, why)
+
+
+async def _compare(session: Session, query: DrillQuery) -> str | None:
+    text = query.sql.strip().rstrip(";")
+    found = await session.fetchval(f"SELECT (\n{text}\n)::text")
+    if found == query.expect:
+        return None
+    shown = "nothing" if found is None else f"{found[:_SHOWN]!r}"
+    return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
+
+
+async def _check_true(session: Session, query: DrillQuery) -> str | None:
+    statement = await session.prepare(query.sql.strip().rstrip(";"))
+    columns = statement.get_attributes()
+    boolean = len(columns) == 1 and columns[0].type.name == "bool"
+    rows = 0
+    if not columns:  # The statement returns nothing that a cursor could read.
+        await statement.fetch()
+        return None
+    async for row in statement.cursor(prefetch=_AHEAD):
+        rows += 1
+        if boolean and row[0] is not True:
+            return f"it returned {'nothing' if row[0] is None else 'false'} instead of true"
+    return "it returned no row instead of true" if boolean and rows == 0 else None
+
+
+def _failed(query: DrillQuery, why: str) -> Refused:
+    return Refused(f"Query {query.name} failed on the restored data: {why}.", reason=Reason.QUERY_FAILED)

@@ -1,0 +1,28 @@
+"""The Job handler for drills. `jobs/kinds.py` names it."""
+
+from __future__ import annotations
+
+from matriarch.backup.postgresql.drill.run import Clock, drill
+from matriarch.common.progress import duration
+from matriarch.common.reasons import Reason
+from matriarch.jobs.drill_spec import DrillResult, DrillTask
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+
+
+async def run_drill(job: Job, task: DrillTask) -> Result:
+    """Restore a backup into a temporary server and check it."""
+    job.tracker = clock = Clock(throttle=job.tracker.throttle)
+    done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
+    return Result(
+        ok=True, task="drill", reason=Reason.COMPLETED, message=summarize_drill(done, task.method), drill=done
+    )
+
+
+def summarize_drill(done: DrillResult, method: str) -> str:
+    what = "replay" if method == "physical" else "load"
+    return (
+        f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "
+        f"and {duration(done.replay)} to {what} it). It has {done.tables} tables; pg_amcheck and "
+        f"{done.queries} queries found no fault. Newest transaction: {done.newest_transaction}."
+    )

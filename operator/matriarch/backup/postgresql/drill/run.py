@@ -1,0 +1,239 @@
+"""Run a drill: restore a backup into a temporary server, check and time it, and delete it.
+
+    Checking      Check the manifest, and that the WAL archive is complete.
+    Restoring     Restore the files (physical), or create an empty server and load the SQL (logical).
+    Replaying     Replay the archived WAL (physical), or compare counts and hashes with the manifest (logical).
+    Amcheck       Run pg_amcheck on all databases.
+    Querying      Run the user's queries.
+
+Apart from its sockets, a drill writes only under the task's directory. It changes nothing in the store but the
+record of a failed check, and never contacts the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import tempfile
+import time
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill import checks, physical
+from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.load import restore
+from matriarch.backup.postgresql.load.naming import default_name, restored_extensions
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.jobs.drill_spec import DrillResult, DrillTask
+from matriarch.jobs.spec import JobSpec, RestoreTask
+from matriarch.postgres.lsn import format_lsn
+from matriarch.repository import failed_checks, manifest_reader, names
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.names import timestamp
+from matriarch.repository.stores.base import Store
+from matriarch.sql.reindex.collations import adopt_icu_version
+
+_CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
+_REPLAYS = ("Roles", "Loading", "Replaying")
+_SWEEPS = 20
+
+
+@dataclass(slots=True)
+class Clock(ProgressTracker):
+    """A progress tracker that also records the seconds spent in each step."""
+
+    spent: dict[str, float] = field(default_factory=dict)
+    _since: float = field(default_factory=time.monotonic)
+
+    def step(self, name: str, *, bytes_total: int | None = None, tables_total: int | None = None) -> None:
+        self.settle()
+        ProgressTracker.step(self, name, bytes_total=bytes_total, tables_total=tables_total)
+
+    def settle(self) -> None:
+        """Add the elapsed time to the current step."""
+        now = time.monotonic()
+        self.spent[self.current] = self.spent.get(self.current, 0.0) + now - self._since
+        self._since = now
+
+    def parts(self) -> tuple[float, float, float]:
+        """Return the seconds spent on download, replay and checks."""
+        found = [0.0, 0.0, 0.0]
+        for name, seconds in self.spent.items():
+            found[2 if name in _CHECKS else 1 if name in _REPLAYS else 0] += seconds
+        return found[0], found[1], found[2]
+
+
+async def drill(
+    spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
+) -> DrillResult:
+    """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
+    place = make_server(task)  # Not in a thread, because a cancellation during the call would leak the directories.
+    end = time.monotonic() + task.timeout
+    # Threads check only the stop flag, and the event loop waits for them.
+    bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
+    try:
+        async with asyncio.timeout(task.timeout):
+            return await _drill(place, spec, task, store, keys, clock, stop)
+    except (TimeoutError, MatriarchError) as error:
+        if time.monotonic() < end:
+            raise
+        raise Refused(
+            f"The drill timed out after {task.timeout:g} s in step {clock.current}; a restore takes longer "
+            "than that. Raise the drill's timeoutSeconds, give it more resources, or use physical backups.",
+            reason=Reason.TIMED_OUT,
+        ) from error
+    finally:
+        bell.cancel()
+        await in_thread(lambda: remove_server(place))  # This also completes if the task is cancelled right now.
+
+
+def make_server(task: DrillTask) -> TemporaryServer:
+    return make_server_in(Path(task.folder))
+
+
+def make_server_in(folder: Path) -> TemporaryServer:
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # The sockets get a separate directory, because their paths must be short.
+    return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
+
+
+def remove_server(place: TemporaryServer) -> None:
+    place.stop()
+    for path in (place.folder, place.sockets):
+        for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
+            shutil.rmtree(path, ignore_errors=True)
+            if not path.exists():
+                break
+            time.sleep(0.2)
+
+
+async def _drill(
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
+) -> DrillResult:
+    began = datetime.now(UTC)
+    clock.step("Checking")
+    opened = await open_backup(store, keys, task)
+    if task.method == "physical":
+        way = await physical.restore_files(place, spec, task, store, opened, keys, clock, stop)
+        clock.step("Replaying")
+        async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
+            replayed = await physical.replay(place, spec, way, keys, stop)
+        newest = replayed.newest
+        lsn, timeline = format_lsn(replayed.end), replayed.timeline
+        clock.step("Comparing")
+        await place.preload_installed()
+        await adopt_icu_version(place.server)  # as a restored cluster does; pg_amcheck would otherwise report damage
+        held = await checks.count_contents(place)
+        size = opened.body.size
+    else:
+        newest, lsn, timeline = None, None, None
+        held = await _load(place, spec, task, store, opened, keys, clock, stop)
+        size = opened.body.size
+    clock.step("Amcheck")
+    depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
+    async with failed_checks.recording_failure(store, opened.manifest, depth):
+        await checks.amcheck(place, task.amcheck, stop)
+    await asyncio.to_thread(failed_checks.record_success, store, opened.manifest, depth)
+    clock.step("Querying")
+    queries = task.queries
+    in_backup = [database.name for database in opened.details.databases]
+    if task.method == "logical" and POSTGRES in in_backup:
+        queries = tuple(replace(query, database=default_name(query.database, in_backup)) for query in queries)
+    await checks.run_queries(place, queries)
+    clock.settle()
+    # The backup holds everything committed before it began. Later commits come from the WAL.
+    made = names.parse_timestamp(opened.body.started)
+    newest = max(newest or made, made)
+    download, replay, checking = clock.parts()
+    return DrillResult(
+        backup_id=opened.body.id,
+        backup_name=opened.body.file,
+        started=timestamp(began),
+        download=round(download, 3),
+        replay=round(replay, 3),
+        checks=round(checking, 3),
+        size=size,
+        databases=held.databases,
+        tables=held.tables,
+        queries=len(task.queries),
+        newest_transaction=timestamp(newest),
+        age=round(max((began - newest).total_seconds(), 0.0), 3),
+        lsn=lsn,
+        timeline=timeline,
+    )
+
+
+async def open_backup(store: Store, keys: tuple[Kek, ...], task: DrillTask) -> OpenedManifest:
+    """Return the manifest of the backup to restore. Raises MatriarchError if that backup cannot be trusted."""
+    opened = await asyncio.to_thread(
+        manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
+    )
+    manifest_reader.require_engine(opened, sqlite=False)
+    _check_manifest(opened, task)
+    return opened
+
+
+def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:
+    if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    if opened.body.suspect:
+        raise Refused(
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup.",
+            reason=Reason.SUSPECT,
+        )
+    if task.method == "logical" and opened.details.tables == 0:
+        raise Corrupt(
+            f"{opened.body.name} contains no tables: the server was empty or had already lost its data when "
+            "it was backed up. Check the cluster and its earlier backups.",
+            reason=Reason.EMPTY_BACKUP,
+        )
+
+
+async def _load(
+    place: TemporaryServer,
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    opened: OpenedManifest,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
+) -> checks.ContentSummary:
+    """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
+    clock.step("Loading")
+    await place.create(opened.body.origin.major)
+    await place.start(restored_extensions(opened.details.databases))
+    wanted = RestoreTask(
+        backup=opened.body.name,
+        mode="new",
+        restore_id=place.folder.name,
+        manifest_sha256=opened.manifest.sha256,
+        allow_unencrypted=task.allow_unencrypted,
+        amcheck=False,  # The drill runs it later, on all databases.
+    )
+    done = await restore.restore(
+        RestoreRequest(
+            store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop, is_managed=True
+        )
+    )
+    clock.step("Comparing")
+    await checks.count_contents(place)
+    return checks.ContentSummary(len(done.databases), done.tables)

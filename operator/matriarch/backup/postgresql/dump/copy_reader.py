@@ -1,0 +1,268 @@
+"""Read the rows of large tables directly from the server, in the same format as pg_dump.
+
+pg_dump reads one row at a time and writes 4 KiB at a time, and the resulting wake-ups keep one of two CPUs busy. Here,
+a session that shares the dump's snapshot runs the same `COPY … TO STDOUT`, and each read takes all the data available
+on the socket.
+
+asyncpg opens the session, so all its authentication methods work. Once the snapshot is imported, this module parses the
+protocol messages itself (see "Message Formats" in the PostgreSQL manual). Each CopyData message holds one row. native.c
+strips the message headers and checksums the rows (see logical/row_checksum.py) while they are in the CPU cache. Without
+native.c, pg_dump reads every table.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+import asyncpg
+
+from matriarch.backup.postgresql.dump.large_tables import LargeTable
+from matriarch.backup.postgresql.logical import fingerprint
+from matriarch.backup.postgresql.logical.native import LONG, NATIVE
+from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
+from matriarch.backup.postgresql.subprocesses import STALL
+from matriarch.common.errors import Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.postgres.sql import literal
+from matriarch.sql.server import Server, Session
+
+T = TypeVar("T")
+
+_BUFFER = 1 << 20
+_GATHER = 128 << 10  # Bytes. After a smaller read, the reader sleeps briefly.
+_ENOUGH = 256 << 10  # Bytes of rows to collect before passing them on.
+_NAP = 0.0003  # Seconds. A socket buffers about 200 KiB, which the server writes in half a millisecond.
+_LOOK = 0.5  # Seconds between cancellation checks.
+_ENVELOPE = 5  # Bytes of a message header: type and length.
+_LARGE = 256 << 10  # Bytes. A larger row is passed on in pieces as it arrives.
+_CLOSED = "the server closed the connection during COPY"
+
+
+@dataclass(frozen=True, slots=True)
+class Sink:
+    """Callbacks that receive a database's SQL in order, chunk by chunk. They must not keep a reference to a chunk."""
+
+    dump: Callable[[memoryview], None]
+    """Receives pg_dump's output, including the rows that it dumps."""
+    rows: Callable[[bytes | memoryview], None]
+    """Receives rows that are already checksummed, and the SQL written around them."""
+
+
+class CopyReader:
+    """A dedicated session for reading rows.
+
+    It runs in the event loop of the thread that consumes the rows, so it blocks when the destination does. Call `begin`
+    early, because it locks the tables. Later it could queue behind a session that is waiting to alter one of them.
+    """
+
+    def __init__(self, server: Server, database: str, label: str, snapshot: str, tables: Sequence[LargeTable]) -> None:
+        self._server, self._database, self._label = server, database, label
+        self._snapshot, self._tables = snapshot, tables
+        self._session: Session | None = None
+        self.ended = False
+
+    async def begin(self, check_abort: Callable[[], None]) -> None:
+        """Connect, import the snapshot and lock the tables. `check_abort` is called periodically and can raise.
+
+        Raises Unavailable, Refused (see Server.connect) or asyncpg.PostgresError.
+        """
+        await await_with_check(self._begin(), check_abort)
+
+    async def _begin(self) -> None:
+        self._session = session = await self._server.connect(self._database, name=self._label)
+        await session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        await session.execute(f"SET TRANSACTION SNAPSHOT {literal(self._snapshot)}")
+        await session.execute("SET LOCAL synchronize_seqscans = off")  # Read the rows in physical order.
+        if session.get_server_version() >= (17,):
+            await session.execute("SET LOCAL transaction_timeout = 0")
+        await fingerprint.lock_tables(session, [one.table for one in self._tables])
+
+    @property
+    def session(self) -> Session:
+        """Return the session. Valid only after `begin`."""
+        assert self._session is not None
+        return self._session
+
+    def end(self) -> None:
+        self.ended = True
+        if self._session is not None:
+            self._session.terminate()
+
+
+async def await_with_check(work: Awaitable[T], check_abort: Callable[[], None]) -> T:
+    """Await `work` and return its result. `check_abort` is called periodically and can raise to cancel it."""
+    task = asyncio.ensure_future(work)
+    try:
+        while not (await asyncio.wait((task,), timeout=_LOOK))[0]:
+            check_abort()
+        return task.result()
+    finally:
+        if not task.done():
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+
+async def copy(
+    session: Session,
+    statement: str,
+    rows: RowChecksum,
+    take: Callable[[memoryview], None],
+    check_abort: Callable[[], None],
+) -> int:
+    """Run one COPY TO STDOUT, pass its text to `take` in chunks, update `rows`, and return the size in bytes.
+
+    Raises asyncpg.PostgresError, OSError or Unavailable (SourceChanged, DumpFailed). After an error the session is
+    unusable and must be terminated.
+    """
+    transport = session.transport
+    if transport.is_closing():
+        raise ConnectionError(_CLOSED)
+    own = transport.get_protocol()
+    reader = _Reader(rows, take)
+
+    def alive() -> None:
+        check_abort()
+        if time.monotonic() - reader.heard > STALL:
+            raise Unavailable(
+                f"The server sent no rows for {STALL:.0f} s; check the server and its locks.",
+                reason=Reason.SOURCE_CHANGED,
+            )
+
+    transport.set_protocol(reader)
+    query = statement.encode() + b"\0"
+    transport.write(b"Q" + (len(query) + 4).to_bytes(4, "big") + query)
+    tag = await await_with_check(reader.tag, alive)
+    transport.set_protocol(own)
+    if tag != f"COPY {rows.rows}":
+        raise Unavailable(
+            f"Received {rows.rows} rows of a table, but the server reported {tag!r}; the backup will be retried.",
+            reason=Reason.DUMP_FAILED,
+        )
+    return reader.size
+
+
+class _Reader(asyncio.BufferedProtocol):
+    """A parser for the server's response to one query, up to ReadyForQuery."""
+
+    def __init__(self, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
+        assert NATIVE is not None
+        self._rows, self._take, self._native = rows, take, NATIVE
+        self._buffer = bytearray(_BUFFER)
+        self._view = memoryview(self._buffer)
+        self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
+        self._longs = (ctypes.c_uint64 * (2 * _BUFFER // LONG))()
+        self._ready = 0  # Bytes of row data at the start of the buffer, with the message headers removed.
+        self._held = 0  # Total bytes in the buffer.
+        self._left = 0  # Bytes of a large row that have yet to arrive.
+        self.size = 0  # Bytes of all rows so far.
+        self._said = ""
+        self._error: asyncpg.PostgresError | None = None
+        self.heard = time.monotonic()
+        self.tag: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        """Resolves to the command tag once the server is ready for the next query."""
+
+    # Callbacks for asyncio.
+
+    def get_buffer(self, _hint: int) -> memoryview:
+        return self._view[self._held :]
+
+    def buffer_updated(self, count: int) -> None:
+        if self.tag.done():
+            return
+        self._held += count
+        try:
+            self._messages()
+        except Exception as error:  # noqa: BLE001 - raised in the task that awaits the tag
+            self.tag.set_exception(error)
+            return
+        self.heard = time.monotonic()
+        if count < _GATHER and not self.tag.done():
+            time.sleep(_NAP)  # Let data accumulate, so that the next read is larger.
+
+    def eof_received(self) -> None:
+        self.connection_lost(None)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if not self.tag.done():  # The server closes the connection after a fatal error, so prefer that error.
+            self.tag.set_exception(self._error or error or ConnectionError(_CLOSED))
+
+    def _messages(self) -> None:
+        """Process all complete messages in the buffer, and the part of a large row that has arrived."""
+        while self._held > self._ready:
+            if self._left:
+                self._go_on()
+                continue
+            self._open()
+            at = self._ready
+            if self._held - at < _ENVELOPE:
+                break
+            kind, size = bytes(self._view[at : at + 1]), int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
+            if size < _ENVELOPE or (kind != b"d" and size > _BUFFER - _ENOUGH):
+                raise ConnectionError(f"unexpected message of type {kind!r} and {size} bytes during COPY")
+            if kind == b"d" and size > _LARGE:
+                self._left = size - _ENVELOPE
+                self.size += self._left
+                self._hand_on()
+                self._drop(_ENVELOPE)
+            elif self._held - at < size:
+                break
+            elif kind == b"d":
+                raise ConnectionError("received a row without a final newline during COPY")
+            else:
+                content = bytes(self._view[at + _ENVELOPE : at + size])
+                self._hand_on()
+                self._drop(size)
+                self._other(kind, content)
+        if self._ready >= _ENOUGH:
+            self._hand_on()
+
+    def _open(self) -> None:
+        """Strip the headers of complete CopyData messages, checksum the rows and append them to the ready data."""
+        kept, count, sums = ctypes.c_size_t(), ctypes.c_size_t(), (ctypes.c_uint64 * 4)()
+        start = self._ready
+        used: int = self._native.matriarch_copydata(
+            self._address + start, self._held - start, ctypes.byref(kept), sums, self._longs, ctypes.byref(count)
+        )
+        self._rows.add(sums, self._view[start:], self._longs, count.value)
+        self._ready += kept.value
+        self.size += kept.value
+        self._drop(used - kept.value)
+
+    def _go_on(self) -> None:
+        """Pass on the next piece of a large row. No other rows are ready at this point."""
+        piece = self._view[: min(self._left, self._held)]
+        self._rows.update(piece)
+        self._take(piece)
+        self._left -= len(piece)
+        self._drop(len(piece))
+        if not self._left and not self._rows.at_line_start:
+            raise ConnectionError("received a row without a final newline during COPY")
+
+    def _hand_on(self) -> None:
+        if size := self._ready:
+            self._take(self._view[:size])
+            self._ready = 0
+            self._drop(size)
+
+    def _drop(self, size: int) -> None:
+        """Remove the `size` bytes that follow the ready data from the buffer."""
+        rest = bytes(self._view[self._ready + size : self._held])
+        self._view[self._ready : self._ready + len(rest)] = rest
+        self._held -= size
+
+    def _other(self, kind: bytes, content: bytes) -> None:
+        if kind == b"C":
+            self._said = content.rstrip(b"\0").decode()
+        elif kind == b"E":
+            fields = [f.decode(errors="replace") for f in content.split(b"\0") if f]
+            self._error = asyncpg.PostgresError.new({f[0]: f[1:] for f in fields})
+        elif kind == b"Z":
+            if self._error is not None:
+                raise self._error
+            self.tag.set_result(self._said)
+        # Other messages are ignored: CopyOutResponse, CopyDone, NoticeResponse and ParameterStatus.

@@ -1,0 +1,241 @@
+"""Write the SQL of one database, using pg_dump for everything except the rows of large tables.
+
+    pg_dump --section=pre-data --section=data     everything before the indexes, without the rows of large tables
+    COPY … FROM stdin; …                          those rows (copy_reader.py), two tables at a time, interleaved
+    pg_dump --section=post-data                   indexes, constraints and triggers
+
+All sessions start at once in the same snapshot, so that each takes its locks and reads the catalogs before a client can
+queue ahead of it to alter a table. The last pg_dump then blocks until its output is read. If there are no large tables,
+a single pg_dump writes everything.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import threading
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from matriarch.backup.postgresql.dump.copy_interleave import InterleavedWriter, TableRows
+from matriarch.backup.postgresql.dump.copy_reader import CopyReader, Sink, copy
+from matriarch.backup.postgresql.dump.large_tables import LargeTable
+from matriarch.backup.postgresql.dump.workers import run_in_workers
+from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
+from matriarch.backup.postgresql.subprocesses import Subprocess
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.sql.server import TCP_USER_TIMEOUT, Server, Session
+
+# pg_dump takes these settings from the server. They must match our own sessions (server._SESSION), which read the
+# restored tables for comparison. Any server can load either form. The time zone is set through PGTZ, because libpq
+# sends that variable itself and it would override an option.
+_OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={TCP_USER_TIMEOUT}"
+"""pg_dump disables statement_timeout itself, but only after its first statements."""
+_ZONE = {"PGTZ": "UTC"}
+CURRENCY = b"SET lc_monetary = 'C';\n\n"
+"""Precedes pg_dump's output. Parsing money values depends on this setting too, and pg_dump does not set it."""
+
+READERS = 2  # Number of sessions that read rows concurrently, one table each.
+_LOOK = 0.5  # Seconds between cancellation checks.
+_LOCK_WAIT = "60000"  # milliseconds
+_HEAD = 4096  # Bytes at the start of a dump that are searched for \restrict.
+
+
+@dataclass(frozen=True, slots=True)
+class DumpSource:
+    """The database and snapshot to dump.
+
+    `label` is the prefix of the sessions' application names. `empty` holds pg_dump patterns for the materialized views
+    that a restore must not refresh. `exclusions` holds further pg_dump options.
+    """
+
+    server: Server
+    database: str
+    label: str
+    snapshot: str
+    encoding: str
+    empty: tuple[str, ...] = ()
+    exclusions: tuple[str, ...] = ()
+    major: int | None = None  # the server's version: a newer pg_dump writes what that server may be unable to load
+
+
+class SqlDump:
+    """A plain dump of one database. The constructor starts pg_dump.
+
+    `sink` is called from the thread that runs `write` and from reader threads, but never concurrently.
+    """
+
+    def __init__(
+        self,
+        source: DumpSource,
+        apart: Sequence[LargeTable],
+        sink: Sink,
+        stop: StopFlag,
+        shares: Sequence[Sequence[str]] = (),
+    ) -> None:
+        """Start the pg_dump processes. `shares` overrides the default options, with one list for each process."""
+        self._sink, self._stop = sink, stop
+        self._ended = StopFlag()
+        self._head = b""
+        self._dumped = 0
+        self._turns = InterleavedWriter(sink.rows)
+        self._their_turn = threading.Event()
+        self._lock = threading.Lock()
+        self._copied = 0
+        self.sums: dict[tuple[str, str], RowChecksum] = {}
+        """Checksums of the large tables whose direct COPY has started."""
+        self._waiting = deque[Callable[[Session], Awaitable[None]]](partial(self._read_table, one) for one in apart)
+        self._dumps: dict[str, Subprocess] = {}
+        try:
+            for number, share in enumerate(shares or _dump_options(apart), 1):
+                label = f"{source.label} {number}"
+                self._dumps[label] = _pg_dump(source, label, share)
+        except BaseException:
+            self.kill()
+            raise
+        self._readers = self._made(source, apart, min(READERS, len(apart)))
+
+    @staticmethod
+    def _made(source: DumpSource, apart: Sequence[LargeTable], count: int) -> dict[str, CopyReader]:
+        labels = [f"{source.label} rows {number}" for number in range(1, count + 1)]
+        return {label: CopyReader(source.server, source.database, label, source.snapshot, apart) for label in labels}
+
+    def write(self) -> None:
+        """Write the whole dump. The first failure stops all workers, and is raised once they have exited.
+
+        Raises Unavailable, Refused, asyncpg.PostgresError or OSError.
+        """
+        readers = iter(self._readers.values())
+        with ThreadPoolExecutor(1, thread_name_prefix="readers") as pool:
+            begin, count = lambda: self._begun(next(readers)), len(self._readers)
+            rows = pool.submit(
+                run_in_workers, self._waiting, count, begin, lambda session, read: read(session), self._ended
+            )
+            try:
+                self._read_dumps(rows)
+            except BaseException:
+                if self._ended.is_set():
+                    rows.result()  # A reader failed first, so raise its error.
+                self._ended.set()
+                raise
+            rows.result()
+
+    @asynccontextmanager
+    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
+        try:
+            await reader.begin(self._look)
+            yield reader.session
+        finally:
+            reader.end()
+
+    def _read_dumps(self, rows: Future[None]) -> None:
+        first, *later = self._dumps.values()
+        self._read(first, self._took)
+        if not self._readers:
+            return
+        # Stop psql from running meta-commands in the rows, which may come from a malicious server (CVE-2025-8714).
+        key = secrets.token_hex(32) if self.restricted else ""
+        if key:
+            self._turns.around(f"\\restrict {key}\n\n")
+        self._their_turn.set()
+        rows.result()
+        if key:
+            self._turns.around(f"\\unrestrict {key}\n\n")
+        for child in later:
+            self._read(child, self._took)
+
+    async def _read_table(self, one: LargeTable, session: Session) -> None:
+        while not self._their_turn.wait(_LOOK):
+            self._look()
+        self.sums[one.key] = rows = RowChecksum()
+        with TableRows(self._turns, one.head) as text:
+            size = await copy(session, f"COPY {one.head} TO STDOUT", rows, text.take, self._look)
+            text.finish()
+        with self._lock:
+            self._copied += size
+
+    def _read(self, child: Subprocess, take: Callable[[memoryview], None]) -> None:
+        child.copy_out(take, self._look)
+        if child.wait(self._stop) != 0:
+            raise _explain(child.complaint)
+
+    def _took(self, text: memoryview) -> None:
+        if len(self._head) < _HEAD:
+            self._head += bytes(text[:_HEAD])
+        self._dumped += len(text)
+        self._sink.dump(text)
+
+    def _look(self) -> None:
+        self._stop.check()
+        self._ended.check()
+        for child in self._dumps.values():
+            if child.failed:
+                child.wait(self._stop)  # Wait until its stderr has been read.
+                raise _explain(child.complaint)
+
+    @property
+    def size(self) -> int:
+        """Return the number of bytes received so far."""
+        return self._dumped + self._turns.size + self._copied
+
+    @property
+    def restricted(self) -> bool:
+        """Return whether pg_dump's output disables psql meta-commands. Valid once that output has been read."""
+        return re.search(rb"^\\restrict \S+$", self._head, re.MULTILINE) is not None
+
+    @property
+    def sessions(self) -> set[str]:
+        """Return the application names of the sessions that are still running."""
+        dumps = {label for label, child in self._dumps.items() if child.running}
+        return dumps | {label for label, reader in self._readers.items() if not reader.ended}
+
+    def kill(self) -> None:
+        """Abort the dump. A running `write` exits soon afterwards."""
+        self._ended.set()
+        for child in self._dumps.values():
+            child.kill()
+
+
+def _dump_options(apart: Sequence[LargeTable]) -> list[list[str]]:
+    """Return the section and exclusion options for each pg_dump process."""
+    if not apart:
+        return [[]]
+    before = ["--section=pre-data", "--section=data"]
+    return [before + [f"--exclude-table-data={one.table.identifier}" for one in apart], ["--section=post-data"]]
+
+
+def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess:
+    conninfo, environment = source.server.libpq(source.database, name=label, options=_OPTIONS)
+    arguments = ["pg_dump", "--format=plain", "--no-tablespaces", f"--snapshot={source.snapshot}",
+                 f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
+                 *(f"--exclude-table-data={view}" for view in source.empty), *source.exclusions,
+                 "--dbname", conninfo]  # fmt: skip
+    return Subprocess(arguments, environment | _ZONE, stdout=True, major=source.major)
+
+
+def _explain(text: str) -> MatriarchError:
+    if "permission denied for large object" in text:
+        return Refused(
+            f"The role cannot read large objects: {text}. A superuser can allow it with ALTER ROLE … SET "
+            "lo_compat_privileges = on.",
+            reason=Reason.PERMISSION_DENIED,
+        )
+    if re.search(r"permission denied|row-level security|must be (owner|superuser)", text):
+        return Refused(
+            f"The role cannot read the whole database: {text}. It needs pg_read_all_data and BYPASSRLS.",
+            reason=Reason.PERMISSION_DENIED,
+        )
+    if "server version" in text and "mismatch" in text:
+        return Refused(f"pg_dump is older than the server: {text}", reason=Reason.VERSION_UNSUPPORTED)
+    if re.search(
+        r"conflict with recovery|terminating connection|server closed|could not (connect|receive|send)|connection to "
+        r"server|snapshot|lock timeout|does not exist|SSL|shutting down|starting up|recovery mode", text
+    ):  # fmt: skip
+        return Unavailable(f"The dump was interrupted by the server: {text}", reason=Reason.SOURCE_CHANGED)
+    return Unavailable(f"pg_dump failed: {text}", reason=Reason.DUMP_FAILED)

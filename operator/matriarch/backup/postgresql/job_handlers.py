@@ -1,0 +1,204 @@
+"""Job handlers for backups, logical restores, verification and retention. `jobs/kinds.py` names them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.backup.postgresql import subscriptions
+from matriarch.backup.postgresql.dump import backup
+from matriarch.backup.postgresql.load import created_roles, restore, unsaved_objects
+from matriarch.backup.postgresql.load.loader import check_object
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.jobs.backup_result import describe
+from matriarch.jobs.result import ExpiringBackup, Result
+from matriarch.jobs.runner import Job, failure, reason_of
+from matriarch.jobs.spec import BackupTask, RestoreTask, VerifyTask
+from matriarch.postgres.member_address import read_member_address
+from matriarch.repository import catalog, expire, failed_checks, integrity, names
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.names import timestamp
+from matriarch.repository.ownership import OWNER
+from matriarch.repository.spec import Retention
+from matriarch.sql.server import Server
+
+log = logging.getLogger(__name__)
+
+GOING = 20  # Maximum number of expiring backups that a result lists by name.
+
+
+async def run_backup(job: Job, task: BackupTask) -> Result:
+    """Make a backup, then remove what interrupted backups left in the store."""
+    try:
+        result = await _back_up(job, task)
+    except MatriarchError as error:
+        if reason_of(error) == Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
+            with contextlib.suppress(MatriarchError):
+                await _sweep(job, task)
+        raise
+    # The backup is complete, whatever happens to the cleanup.
+    try:
+        job.tracker.step("Retaining")
+        await _sweep(job, task)
+    except MatriarchError as error:
+        result = replace(result, warnings=(*result.warnings, f"Old backups could not be removed: {error}"))
+    except asyncio.CancelledError:
+        log.info("stop requested; leaving the cleanup to the next Job")
+    return result
+
+
+async def _back_up(job: Job, task: BackupTask) -> Result:
+    spec, store, keys = job.spec, job.store, job.keys
+    assert spec.server is not None
+    if task.method == "physical":
+        opened = await _back_up_files(job, task)
+        warnings, holds = opened.body.warnings, size(opened.body.size)
+    else:
+        request = backup.BackupRequest(
+            store=store,
+            servers=[Server.from_spec(spec.server, host) for host in spec.server.hosts],
+            prefer=spec.server.prefer,
+            key=keys[0] if keys else None,
+            task=task,
+            cluster=spec.cluster,
+            tracker=job.tracker,
+            stop=job.stop,
+        )
+        opened, warnings = await backup.backup(request)
+        holds = f"{opened.body.tables} tables with {opened.body.rows} rows"
+    return Result(
+        ok=True,
+        task="backup",
+        reason=Reason.COMPLETED,
+        message=f"{opened.body.name} contains {holds}.",
+        backup=describe(store, opened),
+        warnings=warnings,
+    )
+
+
+async def _sweep(job: Job, task: BackupTask) -> None:
+    if task.sweep and (swept := await asyncio.to_thread(catalog.sweep, job.store, None)):
+        log.info("removed the leftovers of interrupted backups: %s", ", ".join(swept))
+
+
+async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
+    """Make a physical backup of the instance whose volume is mounted in this Pod."""
+    # Imported here so that logical backups do not pay the memory for numpy and zstandard.
+    from matriarch.backup.postgresql.basebackup import backup as physical
+    from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
+
+    spec, store, keys = job.spec, job.store, job.keys
+    assert task.pgdata is not None
+    assert spec.server is not None
+    chosen = names.parse(task.name) if task.name is not None else None
+    if task.name is not None and chosen is None:
+        raise Refused(f"{task.name!r} is not a valid backup name.", reason=Reason.BAD_SPEC)
+    return await physical.backup(
+        PhysicalBackupRequest(
+            store=store,
+            server=Server.from_spec(spec.server, spec.server.hosts[0]).at(read_member_address(Path(task.pgdata))),
+            pgdata=Path(task.pgdata),
+            key=keys[0] if keys else None,
+            chosen=chosen,
+            encryption=task.encryption,
+            max_increments=task.max_increments,
+            primary_only=spec.server.prefer == "primary-only",
+            cluster=spec.cluster,
+            resource=task.resource,
+            schedule=task.schedule,
+            scheduled_for=task.scheduled_for,
+            tracker=job.tracker,
+            stop=job.stop,
+        )
+    )
+
+
+async def run_restore(job: Job, task: RestoreTask) -> Result:
+    """Load a logical backup into a running server and compare the result with the manifest."""
+    spec, store, keys = job.spec, job.store, job.keys
+    assert spec.server is not None
+    request = RestoreRequest(
+        store=store,
+        servers=[Server.from_spec(spec.server, host) for host in spec.server.hosts],
+        keys=keys,
+        task=task,
+        tracker=job.tracker,
+        stop=job.stop,
+        # A Restore resource has closed the connection gate.
+        behind_door=spec.report is not None and task.mode == "in-place",
+        is_managed=True,
+    )
+    done = await restore.restore(request)
+    message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
+    return Result(
+        ok=True,
+        task="restore",
+        reason=Reason.COMPLETED,
+        message=message,
+        restore=replace(done, superusers=(), roles_without_password=()),  # The full lists may not fit in a result.
+        warnings=(
+            *unsaved_objects.warnings(done.unsaved),
+            *subscriptions.warnings(done.subscriptions, own=done.own, left=done.left),
+            *created_roles.warnings(done, limit=10),
+            *job.tracker.warnings,
+        ),
+    )
+
+
+def verify_backup(job: Job, task: VerifyTask) -> Result:
+    """Read a whole backup and check it against its manifest."""
+    store, folder = job.find_cluster()
+    opened = find_trusted(store, task.backup, job.keys, task.allow_unencrypted, task.method)
+    failed_checks.check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
+    what = opened.body.name
+    if opened.body.physical is None:
+        check_object(store, opened, job.tracker, job.stop)
+    else:
+        from matriarch.backup.postgresql.recovery import unpacking
+
+        below = unpacking.verify(store, opened, job.tracker, job.stop, keys=job.keys)
+        what += f" and of the {len(below)} backups that it builds on" if below else ""
+    message = f"Every byte of {what} was verified."
+    backup = replace(describe(store, opened), folder=folder)
+    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, backup=backup)
+
+
+def apply_retention(job: Job, rules: Retention) -> Result:
+    """Delete the backups that no rule keeps."""
+    store, keys = job.store, job.keys
+    store.check()
+    if store.get(OWNER) is None:
+        return Result(
+            ok=True, task="retain", reason=Reason.COMPLETED, message="The store has no backups yet.", backups=0
+        )
+    catalog.sweep(store, integrity.make_loss_check(store, rules.expected))
+    cluster = job.spec.cluster
+    before = integrity.deleted(store, rules.expected)
+    deleted: list[str] = []
+    try:
+        done = expire.retain(store, keys, rules, cluster.system_identifier, cluster.uid, deleted=deleted)
+    except MatriarchError as error:
+        if not deleted:
+            raise
+        # A retry of this Job could not report these deletions. The next retention run deletes the rest.
+        return replace(failure(job.spec, error), deleted=tuple(deleted), retryable=False)
+    message = done.frozen or f"Deleted {len(done.deleted)} backups and kept {done.kept}."
+    soonest = sorted(done.waiting.items(), key=lambda named: (named[1], named[0]))
+    return Result(
+        ok=True,
+        task="retain",
+        reason=Reason.COMPLETED,
+        message=message,
+        deleted=(*done.deleted, *before),
+        backups=done.kept,
+        warnings=(done.frozen,) if done.frozen else (),
+        going=tuple(ExpiringBackup(name=name, after=timestamp(after)) for name, after in soonest[:GOING]),
+        going_count=len(done.waiting),
+    )

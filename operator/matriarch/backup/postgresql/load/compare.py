@@ -1,0 +1,68 @@
+"""Checksum restored tables, with as many sessions as loaded them.
+
+The rows are read as in a dump and then discarded. A row that is larger than the Job's memory is streamed in pieces, as
+it was during the backup.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from dataclasses import replace
+from functools import partial
+
+from matriarch.backup.postgresql.dump.copy_reader import copy
+from matriarch.backup.postgresql.dump.large_tables import LargeTable
+from matriarch.backup.postgresql.dump.parallel import PageRange, plan_page_ranges
+from matriarch.backup.postgresql.dump.workers import run_in_workers
+from matriarch.backup.postgresql.logical.fingerprint import find_tables
+from matriarch.backup.postgresql.logical.native import NATIVE
+from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.progress import ProgressTracker
+from matriarch.repository.manifest_body import Table
+from matriarch.sql.server import Server, Session
+
+
+async def measure(
+    session: Session,
+    server: Server,
+    place: str,
+    tables: tuple[Table, ...],
+    jobs: int,
+    stop: StopFlag,
+    tracker: ProgressTracker,
+) -> dict[tuple[str, str], Table]:
+    """Return the actual row counts and hashes of those `tables` that have a stream hash and exist in database `place`.
+
+    The database must not be written to meanwhile. Raises the same errors as `copy_reader.copy`.
+    """
+    if NATIVE is None:
+        return {}
+    there = {(t.schema, t.name): t for t in await find_tables(session)}
+    wanted = {
+        (t.schema, t.name): t
+        for t in tables
+        if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.columns)
+    }
+    waiting = deque(
+        await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])
+    )
+    sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
+    before = tracker.tables_done
+
+    async def read(own: Session, stretch: PageRange) -> None:
+        rows = RowChecksum()
+        await copy(own, stretch.statement, rows, lambda _: None, stop.check)
+        sums[stretch.of.key].append(rows)
+        tracker.tables_done = before + len(sums)
+
+    connect = partial(server.session, place, name="matriarch restore")
+    await in_thread(lambda: run_in_workers(waiting, jobs, connect, read, StopFlag()))
+    return {key: _as_measured(table, sums[key]) for key, table in wanted.items()}
+
+
+def _as_measured(table: Table, sums: list[RowChecksum]) -> Table:
+    rows = RowChecksum()
+    for one in sums:
+        rows.include(one)
+    return replace(table, rows=rows.rows, hash=rows.digest())

@@ -1,0 +1,75 @@
+"""Tell a target that lacks something from a backup that does not load, and keep row values out of the error."""
+
+from __future__ import annotations
+
+import re
+
+from matriarch.backup.postgresql.logical.fingerprint import Difference
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+
+_LACKS = {
+    r"invalid (LC_\w+ )?locale name|could not create locale|ICU is not supported|ICU locale|could not open collator"
+    r'|collation ".*" for encoding ".*" does not exist|invalid value for parameter "lc_': (
+        "The target lacks a locale of the source. Install it there (on Debian, with locale-gen or the package "
+        "locales-all), restart PostgreSQL"
+    ),
+    r'extension ".*" is not available|could not open extension control file|could not access file "\$libdir': (
+        "The target lacks an extension of the source. Install its package there"
+    ),
+    # The dump creates every table that it fills, except those of extensions.
+    r'ERROR: +(column ".*" of relation ".*"|relation "_timescaledb_\w+\..*") does not exist': (
+        "The tables of an extension differ from the source's. Use a target with the source's version of that extension"
+    ),
+    r"could not open (dictionary|affix|stop-word|synonym|thesaurus) file": (
+        "The target lacks a text search file of the source. Copy it there"
+    ),
+}
+# The primary message of a failed cast, or of the application's own function, can quote a value. These have only names.
+_NAMES_ONLY = re.compile(
+    r"((relation|table|type|schema|role|database|tablespace|collation|constraint|language|server|extension|publication)"
+    r" \"|(column|function|procedure|operator|access method|text search|large object) )"
+    r".*(does not exist|already exists)"
+    r"|(new row|null value|duplicate key|conflicting key|insert or update|update or delete|value for domain)"
+    r" .*violates .*constraint"
+    r"|check constraint .* is violated|(required )?extension \"|materialized view \"|no partition of|permission denied"
+    r"|could not (create|open|read|write|extend|fsync|resize|access|load|find function) |cannot (drop|execute|truncate)"
+    r"|must be (owner of|superuser|(a )?member of|able to SET ROLE)|functions in index \w+ must be marked IMMUTABLE"
+    r"|out of (shared )?memory|unrecognized (configuration parameter|parameter|privilege)|syntax error at or"
+    r"|invalid value for parameter|canceling statement|deadlock detected|division by zero|index row |stack depth"
+    r"|query would be affected by row-level|temporary file size|[\w ]+ (must|can only) be (pre)?loaded"
+)
+# A server's message in the output of psql or pg_restore, which follows its severity.
+_SERVER_MESSAGE = re.compile(r"(?<=:  ).*?(?= psql:| pg_restore: |$)")
+# Of the statements that a restore can skip, only this one reads rows.
+_SKIPPED_REFRESH = re.compile(r'(.*?REFRESH MATERIALIZED VIEW (?:"[^"]*"|[^" ])+) \((.*?)\)?')
+
+
+def without_row_values(message: str) -> str:
+    """Return a server's primary message if it is known to quote no row, because errors reach statuses and Events."""
+    if _NAMES_ONLY.match(message) or any(re.match(pattern, message) for pattern in _LACKS):
+        return message
+    return "PostgreSQL's message can quote a row, so it is only in the target server's log"
+
+
+def skip_warning(line: str) -> str:
+    """Return psql's warning about a skipped statement, without a cause that can quote a row."""
+    refresh = _SKIPPED_REFRESH.fullmatch(line)
+    return f"{refresh[1]} ({without_row_values(refresh[2])})" if refresh else line
+
+
+def load_error(operation: str, text: str) -> Refused | Corrupt:
+    """Return the error for a statement that the target rejected with the message `text`."""
+    for pattern, advice in _LACKS.items():
+        if re.search(pattern, text):
+            return Refused(
+                f"{operation}: {text}. {advice} and restore again. The backup is intact.", reason=Reason.RESTORE_FAILED
+            )
+    text = _SERVER_MESSAGE.sub(lambda message: without_row_values(message[0]), text)
+    return Corrupt(f"{operation}: {text}", reason=Reason.RESTORE_FAILED)
+
+
+def difference_error(name: str, differences: list[Difference]) -> Corrupt:
+    some = "; ".join(map(str, differences[:5]))
+    more = f"; and {len(differences) - 5} more" if len(differences) > 5 else ""
+    return Corrupt(f"Database {name} differs from the backup: {some}{more}.", reason=Reason.VERIFICATION_FAILED)

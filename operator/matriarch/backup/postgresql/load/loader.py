@@ -1,0 +1,261 @@
+"""Read the SQL of a logical backup and load it into databases.
+
+A restore reads the backup twice: first in full to verify it, and then to load it. The SQL is split at the manifest's
+sections, and each section is loaded by its own psql. Large tables that are stored as separate objects come last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from matriarch.backup.postgresql.dump import directory_objects
+from matriarch.backup.postgresql.load import search_path, target
+from matriarch.backup.postgresql.load.errors import load_error, skip_warning
+from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
+from matriarch.backup.postgresql.load.parallel import ParallelLoad
+from matriarch.backup.postgresql.load.target import TargetDatabase
+from matriarch.backup.postgresql.logical import roles
+from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql
+from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.postgres.role_settings import assignment
+from matriarch.postgres.sql import literal, quote
+from matriarch.repository import failed_checks
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Database, Properties, Section
+from matriarch.repository.stores.base import Store
+from matriarch.sql.server import Server, Session
+
+if TYPE_CHECKING:
+    from matriarch.backup.postgresql.load.request import RestoreRequest
+
+_CONNECTION_LOST = 2  # psql's exit code
+
+
+def check_object(
+    store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag, wanted: Sequence[Database] = ()
+) -> dict[str, list[MovedRows]]:
+    """Read, decrypt, decompress and verify the whole backup. Raises Corrupt, naming the damaged object.
+
+    Returns the rows that must load earlier than they appear, for those `wanted` databases that have extensions.
+    """
+    tracker.step("Checking", bytes_total=opened.body.size)
+
+    def read() -> Iterator[bytes]:
+        for piece in read_text(store, opened):
+            stop.check()
+            tracker.add(len(piece))
+            yield piece
+
+    text, finder, moved = read(), RowFinder(), {}
+    with failed_checks.recording(store, opened.manifest, Depth.READ):
+        if names := {database.name for database in wanted if set(database.extensions) - {"plpgsql"}}:
+            splitter = Splitter(text, ProgressTracker())
+            for section in opened.details.sections:
+                pieces = splitter.pieces(section)
+                if section.kind == "database" and section.database in names:
+                    moved[section.database] = finder.find(pieces)
+                for _ in pieces:
+                    pass
+        for _ in text:
+            pass
+        directory_objects.check(store, opened, tracker, stop)
+    return moved
+
+
+def read_text(store: Store, opened: OpenedManifest) -> Iterator[bytes]:
+    return directory_objects.read(store, opened, opened.body.object)
+
+
+async def load(
+    request: RestoreRequest,
+    server: Server,
+    session: Session,
+    opened: OpenedManifest,
+    places: dict[str, TargetDatabase],
+    wanted: list[Database],
+    made: set[str],
+    moved: Mapping[str, Sequence[MovedRows]],
+) -> None:
+    """Load each section with psql, then the separate objects of a directory backup. All digests are checked again.
+
+    Roles are added to `made` before they are created. `moved` is the result of `check_object`.
+    """
+    tracker, stop = request.tracker, request.stop
+    tracker.step("Loading", bytes_total=opened.body.size)
+    by_name = {d.name: d for d in wanted}
+    text = read_text(request.store, opened)
+    splitter = Splitter(text, tracker)
+    for_all: list[str] = []
+
+    def heard(line: str) -> None:
+        if found := roles.PASSED_OVER.search(line):
+            tracker.warnings.append(skip_warning(found[0]))
+
+    for section in opened.details.sections:
+        database = section.database
+        if section.kind == "roles":
+            tracker.note = "roles"
+            roles_sql, of_all = roles.split_settings(await asyncio.to_thread(splitter.whole, section))
+            # Record the roles now. If the restore fails, other new roles may have been created by another client.
+            there = await target.roles(session)
+            made |= roles.created_role_names(roles_sql) - there.keys()
+            if request.task.mode == "new" and await target.is_new(server, session):
+                roles_sql = roles.for_new_cluster(roles_sql, [role for role, is_super in there.items() if not is_super])
+                for_all += of_all
+            else:
+                roles_sql = roles.without_grants(roles_sql, there)
+            if stale := roles.stale_logins(roles_sql, there):
+                roles_sql += roles.clear_passwords_sql(stale)
+                tracker.warnings.append(
+                    f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
+                )
+            # Use one transaction, because the next attempt would treat half-created roles as the target's own.
+            await _feed(server, "postgres", iter([memoryview(roles_sql)]), stop, "--single-transaction", heard=heard)
+        elif section.kind == "database" and database in by_name:
+            place = places[database]
+            tracker.note = f"database {database}"
+            properties = by_name[database].properties
+            await session.execute(create_sql(properties, place.temporary, session.get_server_version().major))
+            # Only superusers may connect until the database has its final name.
+            await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
+            for setting in properties.settings:  # A CHECK constraint may depend on the source's time zone.
+                if setting.role is None and setting.name.lower() == "timezone":
+                    zone = literal(setting.value)
+                    await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET timezone = {zone}")
+            path = assignment(f"search_path={await _path_of_rows(session, properties, for_all)}")
+            await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET {path}")
+            rows = search_path.rewrite_for_rows(
+                reorder(splitter.pieces(section), moved.get(database, ())),
+                await search_path.read_lc_monetary(session, properties),
+                by_name[database].extensions,
+                partial=bool(by_name[database].omitted_schemas),
+            )
+            await _feed(server, place.temporary, rows, stop, heard=heard)
+        else:
+            await asyncio.to_thread(splitter.skip, section)
+    await asyncio.to_thread(splitter.finish)
+    if opened.body.directory is not None:
+        # Client tools before 17 write nothing that an older server rejects.
+        older = session.get_server_version() < (17,) <= tool_version("pg_restore")
+        jobs = directory_objects.jobs(opened, request.task.jobs)
+        load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
+        for name, known in by_name.items():
+            into = places[name].temporary
+            left = await in_thread(partial(load.database, name, into))
+            currency = await search_path.read_lc_monetary(session, known.properties)
+            await _feed(
+                server,
+                into,
+                search_path.rewrite_for_rows(
+                    iter([memoryview(left)]), currency, known.extensions, partial=bool(known.omitted_schemas)
+                ),
+                stop,
+                heard=heard,
+            )
+    for name, place in places.items():  # Apply settings last, because they could change how the SQL is interpreted.
+        await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
+        for statement in properties_sql(by_name[name].properties, place.temporary):
+            await session.execute(statement)
+    if for_all:
+        await _feed(server, "postgres", iter([memoryview("".join(for_all).encode())]), stop, heard=heard)
+
+
+async def _path_of_rows(session: Session, properties: Properties, for_all: Sequence[str]) -> str:
+    """Return `search_path.owner_search_path` with the `for_all` settings applied, which are loaded last."""
+    trial = session.transaction()
+    await trial.start()
+    try:
+        for statement in for_all:
+            if statement.lstrip().startswith('ALTER ROLE ALL SET "search_path" '):
+                await session.execute(statement)
+        return await search_path.owner_search_path(session, properties)
+    finally:
+        await trial.rollback()
+
+
+async def _feed(
+    server: Server,
+    database: str,
+    pieces: Iterator[bytes | memoryview],
+    stop: StopFlag,
+    *options: str,
+    heard: Callable[[str], None] = lambda _: None,
+) -> None:
+    """Load one section with one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's error message."""
+    conninfo, environment = server.libpq(database, name="matriarch restore")
+    # Do not use a single transaction by default. A failed restore drops the whole database anyway, and thousands of
+    # tables would need as many locks.
+    arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
+                 *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
+    child = Subprocess(arguments, environment, stdin=True, on_line=heard)
+
+    def work() -> int:
+        for piece in pieces:
+            if not child.feed(piece, stop):
+                break
+        child.end_input()
+        return child.wait(stop)
+
+    try:
+        code = await asyncio.to_thread(work)
+    except (asyncio.CancelledError, MatriarchError):
+        # Kill psql before its input is closed, or it would treat the truncated stream as complete.
+        await asyncio.to_thread(child.kill)
+        raise
+    finally:
+        await asyncio.to_thread(child.kill)
+    if code < 0:
+        raise Unavailable(f"psql was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
+    if code != 0:
+        text = child.complaint
+        if code == _CONNECTION_LOST:
+            raise Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
+        raise load_error(f"psql could not load into {database}", text)
+
+
+class Splitter:
+    """Split the SQL stream into its sections, in order, at the manifest's offsets."""
+
+    def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
+        self._text, self._tracker = text, tracker
+        self._held = memoryview(b"")
+        self._offset = 0
+
+    def pieces(self, section: Section) -> Iterator[memoryview]:
+        if section.offset != self._offset:
+            raise Corrupt("The sections in the manifest are not contiguous.", reason=Reason.MANIFEST_CORRUPT)
+        left = section.size
+        self._offset += section.size
+        while left:
+            if not self._held:
+                piece = next(self._text, None)
+                if piece is None:
+                    raise Corrupt(
+                        "The dump is shorter than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT
+                    )
+                self._held = memoryview(piece)
+            part, self._held = self._held[:left], self._held[left:]
+            left -= len(part)
+            self._tracker.add(len(part))
+            yield part
+
+    def whole(self, section: Section) -> bytes:
+        """Return a small section as one bytes object."""
+        return b"".join(self.pieces(section))
+
+    def skip(self, section: Section) -> None:
+        for _ in self.pieces(section):
+            pass
+
+    def finish(self) -> None:
+        """Read to the end of the stream, which triggers the digest check."""
+        if self._held or any(True for _ in self._text):
+            raise Corrupt("The dump is longer than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT)

@@ -1,0 +1,164 @@
+"""Load the numbered objects of a directory backup into databases whose SQL has already been loaded.
+
+The rows come first. They are loaded with COPY, several objects at a time, without psql, so nothing in them can run as a
+command. pg_restore then creates the indexes and other post-data objects, because it knows their dependencies.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+
+from matriarch.backup.postgresql.dump.copy_reader import await_with_check
+from matriarch.backup.postgresql.dump.directory_objects import read
+from matriarch.backup.postgresql.dump.workers import run_in_workers
+from matriarch.backup.postgresql.load.errors import load_error
+from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.common.architecture import PrivateFile, private_file
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Part
+from matriarch.repository.stores.base import Store
+from matriarch.sql.server import Server, Session
+
+_NAME = "matriarch restore"
+_BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMMENT - EVENT TRIGGER) ")
+"""Archive entries that may fail without failing the restore (see search_path.py). They are all restored last."""
+_BY_PSQL_WITH_KEYS = re.compile(_BY_PSQL.pattern + rb"|\d+; \d+ \d+ (FK CONSTRAINT|COMMENT .* CONSTRAINT) ")
+"""With TimescaleDB, foreign keys must be rewritten too (see extension_steps.py)."""
+
+
+def check_tool(opened: OpenedManifest) -> None:
+    """Raise Refused (VersionUnsupported) unless the installed pg_restore can read the backup's archives."""
+    made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
+    major, _ = tool_version("pg_restore")
+    if made is not None and major < int(made[1]):
+        raise Refused(
+            f"pg_restore is version {major}, but pg_dump {made[1]} wrote this backup; install client tools of "
+            "that version.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+_OWN = """
+SELECT set_config(name, substr(setting, length(name) + 2), false)
+FROM pg_catalog.pg_db_role_setting s JOIN pg_catalog.pg_database d ON d.oid = s.setdatabase,
+     unnest(s.setconfig) setting, split_part(setting, '=', 1) name
+WHERE d.datname = current_database() AND s.setrole = 0 AND lower(name) IN ('timezone', 'search_path')
+"""
+"""Applies the database's time zone and search path, which CHECK constraints may need. Sessions start with others."""
+
+
+class ParallelLoad:
+    """A parallel load into one server.
+
+    An error (Corrupt, Unavailable, asyncpg.PostgresError or OSError) leaves the database partly loaded.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        opened: OpenedManifest,
+        server: Server,
+        jobs: int,
+        tracker: ProgressTracker,
+        stop: StopFlag,
+        *,
+        older: bool,
+    ) -> None:
+        """Prepare the load. `older` means that the server is older than PostgreSQL 17."""
+        self._store, self._opened, self._server = store, opened, server
+        self._jobs, self._tracker, self._stop = jobs, tracker, stop
+        self._older = older
+        self._ended = StopFlag()
+
+    def database(self, name: str, place: str) -> bytes:
+        """Load the objects of database `name` into the database that is currently called `place`.
+
+        Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
+        there must not fail the restore, and pg_restore can only stop on all errors or on none.
+        """
+        parts = [part for part in self._opened.details.parts if part.database == name]
+        self._tracker.note = f"rows of {name}"
+        self._rows([part for part in parts if part.kind == "rows"], place)
+        self._tracker.note = f"indexes of {name}"
+        return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
+
+    def _rows(self, parts: Sequence[Part], place: str) -> None:
+        waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
+        run_in_workers(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
+
+    async def _copy(self, session: Session, part: Part) -> None:
+        assert part.table is not None
+        await session.execute("SET xmloption = content")  # As in pg_dump. This also accepts XML documents.
+        await session.execute(_OWN)
+        copying = session.copy_to_table(
+            part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
+        )
+        await await_with_check(copying, self._look)
+
+    async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
+        """Yield the object's content. Blocking on the store is safe, because this thread loads no other object."""
+        for piece in read(self._store, self._opened, part.object):
+            self._look()
+            self._tracker.add(len(piece))
+            yield piece
+
+    def _look(self) -> None:
+        self._stop.check()
+        self._ended.check()
+
+    def _after(self, part: Part, place: str) -> bytes:
+        """Restore a post-data archive and return the SQL that is left for psql.
+
+        A parallel pg_restore needs a file, which on Linux is in memory. The archive contains only definitions, such
+        as those of indexes and triggers.
+        """
+        conninfo, _ = self._server.libpq(place, name=_NAME)
+        # The server rejects the transaction_timeout that pg_restore 17 sets. search_path.py removes that statement.
+        if self._older:
+            return self.post_data_sql(part)
+        with private_file(read(self._store, self._opened, part.object)) as archive:
+            (database,) = (d for d in self._opened.details.databases if d.name == part.database)
+            by_psql = _BY_PSQL_WITH_KEYS if "timescaledb" in database.extensions else _BY_PSQL
+            listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
+            with private_file(line for line in listed if not by_psql.match(line)) as wanted:
+                self._pg_restore(part, archive, "--exit-on-error", f"--jobs={self._jobs}", "--no-password",
+                                 "--no-tablespaces", "--dbname", conninfo, wanted=wanted)  # fmt: skip
+            with private_file(line for line in listed if by_psql.match(line)) as wanted:
+                return self._pg_restore(part, archive, "--file=-", wanted=wanted)
+
+    def post_data_sql(self, part: Part) -> bytes:
+        """Return a whole post-data archive as SQL."""
+        with private_file(read(self._store, self._opened, part.object)) as archive:
+            return self._pg_restore(part, archive, "--no-tablespaces", "--file=-")
+
+    def _pg_restore(self, part: Part, archive: PrivateFile, *options: str, wanted: PrivateFile | None = None) -> bytes:
+        """Run pg_restore and return its output. `wanted` is a file that lists the archive entries to restore."""
+        _, environment = self._server.libpq(part.database, name=_NAME)
+        files = [file.descriptor for file in (archive, wanted) if file is not None]
+        chosen = [] if wanted is None else [f"--use-list={wanted.path}"]
+        arguments = ["pg_restore", *options, *chosen, archive.path]
+        child = Subprocess(arguments, environment, stdout=True, files=files, group=True)
+        text = bytearray()
+        try:
+            child.copy_out(text.extend, self._stop.check, may_be_silent=True)
+            code = child.wait(self._stop)
+        finally:
+            child.kill()
+        if code < 0:
+            raise Unavailable(f"pg_restore was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
+        if code != 0:
+            raise _explained(child.complaint, part.database)
+        return bytes(text)
+
+
+def _explained(text: str, database: str) -> Corrupt | Refused | Unavailable:
+    if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
+        return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
+    return load_error(f"pg_restore failed on {database}", text)

@@ -1,0 +1,437 @@
+"""Restore a logical backup.
+
+The backup is verified before the target is changed, and the restored data is compared with the manifest before it
+replaces anything. The steps are:
+
+    Checking   Check the manifest, key and target. Read, decrypt and verify the whole backup once.
+    Loading    Create missing roles. Load each database with psql, under a temporary name.
+    Comparing  Compare row counts, hashes and sequences with the manifest, then run pg_amcheck.
+    Switching  Rename the databases in one transaction. Drop or keep the replaced ones.
+
+This needs a superuser. For other roles, see owner/restore.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from dataclasses import replace
+
+import asyncpg
+
+from matriarch.backup.postgresql import databases, interrupted_import, subscriptions
+from matriarch.backup.postgresql.amcheck import amcheck
+from matriarch.backup.postgresql.dump import directory_objects
+from matriarch.backup.postgresql.load import (
+    created_roles,
+    disk_space,
+    extension_steps,
+    naming,
+    target,
+    unsaved_objects,
+)
+from matriarch.backup.postgresql.load.compare import measure
+from matriarch.backup.postgresql.load.errors import difference_error, load_error
+from matriarch.backup.postgresql.load.extension_rows import MovedRows
+from matriarch.backup.postgresql.load.loader import check_object, load
+from matriarch.backup.postgresql.load.parallel import check_tool
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.target import TargetDatabase
+from matriarch.backup.postgresql.logical import fingerprint
+from matriarch.backup.postgresql.logical.fingerprint import Difference
+from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
+from matriarch.backup.postgresql.logical.properties import last_options
+from matriarch.backup.postgresql.owner.restore import restore_as_owner
+from matriarch.backup.postgresql.owner.schemas import read_schemas
+from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import RestoreTask
+from matriarch.repository import failed_checks
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Database, Table
+from matriarch.repository.manifest_reader import find_trusted, require_engine
+from matriarch.sql.server import (
+    Server,
+    ServerFacts,
+    Session,
+    choose_server,
+    read_server_facts,
+    restore_parameters,
+)
+
+# The first minor release of each major version whose psql supports \restrict.
+_RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
+
+UNDO_FIRST = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
+UNDO_LAST = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
+_UNREACHED = (
+    asyncpg.PostgresError,
+    asyncpg.InterfaceError,
+    asyncpg.InternalClientError,
+    OSError,
+    TimeoutError,
+    MatriarchError,
+)
+
+
+async def restore(request: RestoreRequest) -> RestoreResult:
+    """Restore the backup, or return the result of an earlier successful attempt with the same restore_id.
+
+    Raises errors.MatriarchError, leaving the target as it was.
+    """
+    task = request.task
+    request.tracker.step("Checking")
+    opened = await asyncio.to_thread(find_trusted, request.store, task.backup, request.keys, task.allow_unencrypted)
+    require_engine(opened, sqlite=False)
+    if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    await asyncio.to_thread(
+        failed_checks.check_before_restore, request.store, opened.manifest, is_latest=task.backup == "latest"
+    )
+    recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
+    async with recording if request.is_managed else contextlib.nullcontext():
+        done = await _restore(request, opened)
+    if not done.schemas and len(done.databases) == len(opened.details.databases):
+        await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
+    return done
+
+
+async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreResult:
+    task = request.task
+    wanted = _select_databases(opened, task)
+    await asyncio.to_thread(_check_tools, wanted, task)
+    if opened.body.directory is not None:
+        await asyncio.to_thread(check_tool, opened)
+    request.tracker.warnings += [
+        f"The backup of {d.name} is partial. It omits the schemas {', '.join(d.omitted_schemas)}."
+        for d in wanted
+        if d.omitted_schemas
+    ]
+    request.tracker.warnings += interrupted_import.warnings(interrupted_import.in_backup(wanted))
+    server, facts = await _target_server(request.servers)
+    await _check_target(facts, opened)
+    if not facts.superuser:
+        return await restore_as_owner(request, server, facts, opened, wanted)
+    if task.amcheck:
+        find_tool("pg_amcheck")
+    session = await server.connect("postgres", name="matriarch restore")
+    try:
+        wanted = await _skip_unloadable_postgres(request, session, wanted)
+        names = naming.target_names(
+            [d.name for d in wanted], [d.name for d in opened.details.databases], task.renamed or {}
+        )
+        if POSTGRES in names and POSTGRES not in (task.renamed or {}):
+            request.tracker.warnings.append(
+                f"The tables of the database postgres are restored into {names[POSTGRES]}; postgres itself is "
+                "unchanged."
+            )
+        # The restore must be able to drop what it created, even when the volume is full.
+        await session.execute("SET default_transaction_read_only = off")
+        if facts.version_number >= 140000:  # This session holds the lock and is idle while other sessions load.
+            await session.execute("SET idle_session_timeout = 0")
+        server = replace(server, parameters=restore_parameters(facts.version_number))
+        await target.lock(session)
+        if (done := await target.finished(session, task.restore_id)) is not None:
+            places = await _plan_targets(session, task, wanted, names)
+            await _resume_schedulers(request, server, wanted, places)
+            return await _settled(request, session, server, places, replace(done, already_done=True))
+        if request.behind_door:
+            await databases.refuse_unsaved(session, list(names.values()))
+        else:
+            await target.reopen_interrupted(session, list(names.values()))
+        await extension_steps.check_target(session, wanted)
+        places = await _plan_targets(session, task, wanted, names)
+        if task.mode == "new":
+            await _refuse_filled(server, places)
+        else:
+            await _refuse_partial(server, wanted, places)
+        moved = await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop, wanted)
+        own = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
+        return await _fill_and_switch(request, server, session, opened, wanted, places, moved, own=own)
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise _explain(error) from error
+    finally:
+        with contextlib.suppress(Exception):
+            await session.close(timeout=5)
+
+
+# SQLSTATE classes of transient errors: connection, resources, operator intervention, system, and locks.
+_PASSING = ("08", "53", "57", "58", "55")
+
+
+def _explain(error: Exception) -> MatriarchError:
+    text = safe_error_text(error)
+    state = getattr(error, "sqlstate", None)
+    if state is None or state[:2] in _PASSING:
+        return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
+    return load_error("The target rejected a step of the restore", text)
+
+
+def _select_databases(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
+    found = {d.name: d for d in opened.details.databases}
+    if missing := [name for name in task.databases if name not in found]:
+        raise Refused(
+            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}.",
+            reason=Reason.BAD_SPEC,
+        )
+    if task.databases:
+        return [found[name] for name in dict.fromkeys(task.databases)]
+    return list(found.values())
+
+
+async def _skip_unloadable_postgres(
+    request: RestoreRequest, session: Session, selected: list[Database]
+) -> list[Database]:
+    """Leave out `postgres` if it has pg_cron, as is usual, and the target does not. The others can be restored."""
+    others = [d for d in selected if d.name != POSTGRES or "pg_cron" not in d.extensions]
+    if (
+        request.task.databases
+        or len(others) in (0, len(selected))
+        or "pg_cron" in await extension_steps.preloaded(session)
+    ):
+        return selected
+    request.tracker.warnings.append(
+        "The database postgres is not restored, because it has the extension pg_cron. Add that to the target's "
+        "shared_preload_libraries, and restore with --database postgres."
+    )
+    return others
+
+
+def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
+    major, minor = tool_version("psql")
+    first = max(major, min(_RESTRICT))  # Older major versions never gained \restrict.
+    if any(d.restricted for d in wanted) and (major, minor) < (first, _RESTRICT.get(first, 0)):
+        raise Refused(
+            f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+    if not task.trust_source and (loose := [d.name for d in wanted if not d.restricted]):
+        raise Refused(
+            f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql meta-commands, so a "
+            "superuser of the source could run programs on this machine. If you trust the source, use "
+            "--trust-source.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+async def _target_server(servers: list[Server]) -> tuple[Server, ServerFacts]:
+    try:
+        server = await choose_server(servers, "primary")
+        async with server.session(server.database or POSTGRES, name="matriarch restore") as session:
+            return server, await read_server_facts(session)
+    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+        raise _explain(error) from error
+    except Unavailable as error:
+        raise Unavailable(str(error), reason=Reason.TARGET_UNAVAILABLE) from error
+
+
+async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
+    if facts.role != "primary":
+        raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
+    if facts.major < opened.body.origin.major:
+        raise Refused(
+            f"The target runs PostgreSQL {facts.version}, but the backup is from "
+            f"{opened.body.origin.server_version}; restore into the same or a later version.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+
+
+async def _plan_targets(
+    session: Session, task: RestoreTask, wanted: list[Database], names: Mapping[str, str]
+) -> list[TargetDatabase]:
+    existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
+    places = []
+    for index, database in enumerate(wanted):
+        name = names[database.name]
+        temporary, old = target.names_for(task.restore_id, name, index)
+        places.append(TargetDatabase(name, temporary, old, name in existing, last_options(database.properties)))
+    return places
+
+
+async def _refuse_filled(server: Server, places: list[TargetDatabase]) -> None:
+    for place in places:
+        if place.replaces and (thing := await target.find_object_in(server, place.name)) is not None:
+            raise target.not_empty_error(place.name, thing)
+
+
+async def _refuse_partial(server: Server, wanted: list[Database], places: list[TargetDatabase]) -> None:
+    for database, place in zip(wanted, places, strict=True):
+        if database.omitted_schemas and place.replaces and await target.find_object_in(server, place.name):
+            raise Refused(
+                f"A superuser's restore replaces all of {place.name}, but the backup omits the schemas "
+                f"{', '.join(database.omitted_schemas)}. Restore as the role that took the backup, which replaces only "
+                "its own schemas, or into another database.",
+                reason=Reason.TARGET_NOT_EMPTY,
+            )
+
+
+async def _fill_and_switch(
+    request: RestoreRequest,
+    server: Server,
+    session: Session,
+    opened: OpenedManifest,
+    wanted: list[Database],
+    places: list[TargetDatabase],
+    moved: Mapping[str, list[MovedRows]],
+    *,
+    own: bool,
+) -> RestoreResult:
+    """Load, compare and switch the databases. `own` means that the server is restored to its own earlier data."""
+    task, tracker = request.task, request.tracker
+    temporary = [p.temporary for p in places]
+    made: set[str] = set()  # Roles that this attempt created.
+    await target.drop_unfinished(session, server, temporary)
+    await disk_space.refuse_full(server)
+    try:
+        by_name = dict(zip([d.name for d in wanted], places, strict=True))
+        async with disk_space.stop_when_full(server, request.stop):
+            await load(request, server, session, opened, by_name, wanted, made, moved)
+        for database, place in zip(wanted, places, strict=True):
+            await extension_steps.after_load(server, database, place)
+        names = {place.temporary: place.name for place in places}
+        # A database under a new name is a copy: the original still uses the subscriptions' slots.
+        copies = [place.temporary for name, place in by_name.items() if name != place.name]
+        disabled = await subscriptions.disable(session, copies, own=False)
+        disabled += await subscriptions.disable(session, [t for t in temporary if t not in copies], own=own)
+        jobs = directory_objects.jobs(opened, task.jobs)
+        tracker.step("Comparing", tables_total=sum(len(d.tables) for d in wanted))
+        for database, place in zip(wanted, places, strict=True):
+            await _compare(server, database, place, tracker, jobs, request.stop)
+        if task.amcheck:
+            tracker.step("Amcheck")
+            for database, place in zip(wanted, places, strict=True):
+                await _amcheck(server, database, place, jobs, request.stop)
+        request.stop.check()
+        tracker.step("Switching")
+        result = RestoreResult(
+            backup_id=opened.body.id,
+            backup_name=opened.body.name,
+            databases=tuple(place.name for place in places),
+            tables=sum(len(d.tables) for d in wanted),
+            rows=sum(t.rows for d in wanted for t in d.tables),
+            sequences=sum(len(d.sequences) for d in wanted),
+            amcheck=task.amcheck,
+            subscriptions=subscriptions.format_subscriptions([(names[place], name) for place, name in disabled]),
+            own=own,
+        )
+        result = await created_roles.add_to_result(session, made, result)
+        await target.switch(session, server, places, task.restore_id, result, behind_door=request.behind_door)
+    except BaseException as error:
+        final = isinstance(error, (Refused, Corrupt))
+        within = UNDO_LAST if final else UNDO_FIRST
+        await asyncio.shield(_undo(session, server, temporary, made, within, task.restore_id))
+        raise
+    tracker.step("Finishing")
+    await _resume_schedulers(request, server, wanted, places)
+    return await _settled(request, session, server, places, result)
+
+
+async def _resume_schedulers(
+    request: RestoreRequest, server: Server, restored: list[Database], places: list[TargetDatabase]
+) -> None:
+    for database, place in zip(restored, places, strict=True):
+        try:
+            request.tracker.warnings += await extension_steps.resume_schedulers(server, database, place.name)
+        except _UNREACHED as error:  # The switch has committed, so the restore has succeeded.
+            request.tracker.warnings.append(
+                f"Scheduled jobs in {place.name} may not run until PostgreSQL restarts: {safe_error_text(error)}"
+            )
+
+
+async def _settled(
+    request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
+) -> RestoreResult:
+    old = [place.old for place in places]
+    # A manual restore has no safety backup, and its user has chosen whether to drop the replaced databases.
+    lacking = await unsaved_objects.find(session, server, old) if request.behind_door else {}
+    keep_all = request.task.keep_old and request.task.mode == "in-place"  # Mode `new` replaces only empty databases.
+    kept = await target.drop_replaced(session, server, places, keep=old if keep_all else lacking)
+    left = subscriptions.format_subscriptions(await subscriptions.with_slots(session, kept))
+    return replace(result, kept=kept, left=left, unsaved=unsaved_objects.format_unsaved(lacking))
+
+
+async def _undo(
+    session: Session, server: Server, temporary: list[str], made: set[str], within: float, restore_id: str
+) -> None:
+    """Drop the temporary databases and new roles, as far as the target is reachable.
+
+    The next attempt finds any remaining temporary databases by name. Nothing is dropped if the switch did commit: a
+    session can be terminated after its commit, while it waits for a synchronous replica.
+    """
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(within):
+            with contextlib.suppress(*_UNREACHED):
+                if await target.finished(session, restore_id) is not None:
+                    return
+            for name in temporary:  # Try each one separately, because its space may be just what the server needs.
+                with contextlib.suppress(*_UNREACHED):
+                    await target.drop(session, server, [name])
+            with contextlib.suppress(*_UNREACHED):
+                await target.drop_roles(session, made)
+
+
+async def _compare(
+    server: Server, database: Database, place: TargetDatabase, tracker: ProgressTracker, jobs: int, stop: StopFlag
+) -> None:
+    session = await server.connect(place.temporary, name="matriarch restore")
+    try:
+        if warning := await databases.analyze(session, database.name):
+            tracker.warnings.append(warning)
+        done = tracker.tables_done
+        known = await measure(session, server, place.temporary, database.tables, jobs, stop, tracker)
+        tracker.tables_done = done
+        differences = await compare_database(session, database, tracker, known)
+    finally:
+        await session.close(timeout=5)
+    if differences:
+        raise difference_error(database.name, differences)
+
+
+async def compare_database(
+    session: Session, database: Database, tracker: ProgressTracker, known: Mapping[tuple[str, str], Table] | None = None
+) -> list[Difference]:
+    """Compare the session's database with its manifest entry. `known` holds tables that were already measured."""
+    done = tracker.tables_done
+
+    def progress(tables: int) -> None:
+        tracker.tables_done = done + tables
+
+    unlogged = set(database.unlogged_skipped)
+    kept = {schema.name for schema in await read_schemas(session) if schema.kept}
+    unsaved = {*database.omitted_schemas, *kept} - {table.schema for table in database.tables}
+    found = await fingerprint.compare(
+        session,
+        tables=database.tables,
+        sequences=database.sequences,
+        large_objects=database.large_objects,
+        measured_before=known,
+        ignored=lambda schema, _: schema in unsaved,
+        progress=progress,
+    )
+    # Tables whose rows were not dumped are restored empty.
+    return [d for d in found if d.extra_table not in unlogged]
+
+
+async def _amcheck(server: Server, database: Database, place: TargetDatabase, jobs: int, stop: StopFlag) -> None:
+    """Run pg_amcheck on the restored database. If the amcheck extension is missing, install it only for the check."""
+    session = await server.connect(place.temporary, name="matriarch restore")
+    try:
+        had = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")
+        await session.execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
+        options = [f"--jobs={max(jobs, 2)}", "--database", place.temporary]
+        await amcheck(options, server.environment(name="matriarch restore"), database.name, stop)
+        if not had:
+            await session.execute("DROP EXTENSION amcheck")
+    finally:
+        await session.close(timeout=5)

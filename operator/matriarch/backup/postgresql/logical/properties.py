@@ -1,0 +1,134 @@
+"""Read the properties of a database and turn them into CREATE DATABASE and ALTER statements.
+
+pg_dump includes these properties only together with a fixed database name. A restore loads a database under a temporary
+name and then renames it, so the properties are stored as values and rendered as SQL for any name.
+"""
+
+from __future__ import annotations
+
+from matriarch.postgres.conninfo import conninfo_value
+from matriarch.postgres.role_settings import assignment
+from matriarch.postgres.sql import literal, quote
+from matriarch.repository.manifest_body import Grant, Properties, Setting
+from matriarch.sql.server import Session
+
+
+async def read_properties(session: Session, name: str, *, version: int) -> Properties:
+    """Read a database's properties. `version` is server_version_num: the catalog changed in 15, 16 and 17."""
+    locale = "datlocale" if version >= 170000 else "daticulocale" if version >= 150000 else "NULL::text"
+    rules = "daticurules" if version >= 160000 else "NULL::text"
+    provider = "datlocprovider::text" if version >= 150000 else "'c'"
+    rows = await session.fetch(
+        f"""
+        SELECT pg_get_userbyid(datdba) AS owner, pg_encoding_to_char(encoding) AS encoding, {provider} AS provider,
+               datcollate AS collate, datctype AS ctype, {locale} AS locale, {rules} AS icu_rules,
+               datconnlimit AS connection_limit, shobj_description(oid, 'pg_database') AS comment,
+               datacl IS NOT NULL AS has_grants, datistemplate AS template, oid
+        FROM pg_catalog.pg_database WHERE datname = $1
+        """,  # noqa: S608 - made of constants
+        name,
+    )
+    row = rows[0]
+    grants = await session.fetch(
+        """
+        SELECT CASE WHEN grantee <> 0 THEN pg_get_userbyid(grantee) END AS grantee, privilege_type, is_grantable
+        FROM pg_catalog.pg_database, aclexplode(datacl)
+        WHERE datname = $1 ORDER BY grantee NULLS FIRST, privilege_type
+        """,
+        name,
+    )
+    settings = await session.fetch(
+        """
+        SELECT CASE WHEN setrole = 0 THEN NULL ELSE pg_get_userbyid(setrole) END AS role, unnest(setconfig) AS item
+        FROM pg_catalog.pg_db_role_setting WHERE setdatabase = $1 ORDER BY 1 NULLS FIRST, 2
+        """,
+        row["oid"],
+    )
+    return Properties(
+        owner=row["owner"],
+        encoding=row["encoding"],
+        provider=row["provider"],
+        collate=row["collate"],
+        ctype=row["ctype"],
+        locale=row["locale"],
+        icu_rules=row["icu_rules"],
+        connection_limit=row["connection_limit"],
+        comment=row["comment"],
+        grants=tuple(
+            Grant(grantee=g["grantee"], privilege=g["privilege_type"], grantable=g["is_grantable"]) for g in grants
+        )
+        if row["has_grants"]
+        else None,
+        settings=tuple(
+            Setting(role=s["role"], name=s["item"].partition("=")[0], value=s["item"].partition("=")[2])
+            for s in settings
+        ),
+        template=row["template"],
+    )
+
+
+def create_sql(properties: Properties, name: str, version: int = 15) -> str:
+    """Return CREATE DATABASE from template0 with the same encoding and locale.
+
+    `version` is the major version of the target server. An earlier version is also safe.
+    """
+    p = properties
+    options = [
+        f"OWNER = {quote(p.owner)}",
+        "TEMPLATE = template0",
+        f"ENCODING = {literal(p.encoding)}",
+        f"LC_COLLATE = {literal(p.collate)}",
+        f"LC_CTYPE = {literal(p.ctype)}",
+    ]
+    if p.provider == "i":
+        options += ["LOCALE_PROVIDER = icu", f"ICU_LOCALE = {literal(p.locale or '')}"]
+        if p.icu_rules:
+            options.append(f"ICU_RULES = {literal(p.icu_rules)}")
+    elif p.provider == "b":
+        options += ["LOCALE_PROVIDER = builtin", f"BUILTIN_LOCALE = {literal(p.locale or 'C')}"]
+    elif p.provider == "c" and version >= 15:  # Earlier versions have only the libc provider.
+        options += ["LOCALE_PROVIDER = libc"]
+    return f"CREATE DATABASE {quote(name)} WITH {' '.join(options)};"
+
+
+def properties_sql(properties: Properties, name: str) -> list[str]:
+    """Return the statements that set the comment, privileges and settings. See also `last_options`."""
+    database = quote(name)
+    statements = []
+    if properties.comment:
+        statements.append(f"COMMENT ON DATABASE {database} IS {literal(properties.comment)};")
+    if properties.grants is not None:
+        statements.append(f"REVOKE ALL ON DATABASE {database} FROM PUBLIC;")
+        statements.append(f"REVOKE ALL ON DATABASE {database} FROM {quote(properties.owner)};")
+        for grant in properties.grants:
+            to = "PUBLIC" if grant.grantee is None else quote(grant.grantee)
+            option = " WITH GRANT OPTION" if grant.grantable else ""
+            statements.append(f"GRANT {grant.privilege} ON DATABASE {database} TO {to}{option};")
+    for setting in properties.settings:
+        what = f"ROLE {quote(setting.role)} IN DATABASE {database}" if setting.role else f"DATABASE {database}"
+        statements.append(f"ALTER {what} SET {assignment(f'{setting.name}={setting.value}')};")
+    return statements
+
+
+def last_options(properties: Properties) -> str:
+    """Return the ALTER DATABASE options that a restore sets last.
+
+    Clients must not connect earlier, and a failed restore could not drop a database that is marked as a template.
+    """
+    return f"CONNECTION LIMIT {properties.connection_limit} IS_TEMPLATE {str(properties.template).lower()}"
+
+
+def create_section(properties: Properties, name: str) -> str:
+    """Return the `create` section of the dump, which makes psql create the database by its real name and connect."""
+    lines = [f"-- Database {name.splitlines()[0] if name else name}"]
+    if name != "postgres":  # Every server has that one.
+        lines.append(create_sql(properties, name))
+    lines += properties_sql(properties, name)
+    if properties.connection_limit != -1 or properties.template:
+        lines.append(f"ALTER DATABASE {quote(name)} {last_options(properties)};")
+    # psql parses this as a conninfo. Escape quotes and backslashes for that, then apply psql's argument quoting.
+    conninfo = "dbname=" + conninfo_value(name)
+    quoted = quote(conninfo)
+    # The database's own settings apply after connecting, so override those that would break the load.
+    freed = ("SET default_transaction_read_only = off;", "SET ROLE NONE;")
+    return "\n".join((*lines, f"\\connect -reuse-previous=on {quoted}", *freed, ""))

@@ -1,0 +1,159 @@
+"""Run a dump's statements in one session, so that the result can be compared with the manifest before the commit."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+
+import asyncpg
+
+from matriarch.backup.postgresql.load.errors import without_row_values
+from matriarch.backup.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
+from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
+from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
+from matriarch.common.error_text import safe_error_text
+from matriarch.postgres.sql import quote
+from matriarch.sql.server import Session
+
+_UNRESOLVED = (asyncpg.UndefinedFunctionError, asyncpg.UndefinedTableError, asyncpg.UndefinedObjectError)
+_TRANSIENT = ("08", "40", "53", "55P03", "57")  # SQLSTATEs that are no reason to skip a statement
+_WRITABLE = """
+    SELECT c.oid <> ALL ($3::oid[]) AND c.relkind <> 'm' AND pg_has_role(c.relowner, 'USAGE')
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (n.nspname, c.relname) = ($1, $2)
+"""
+_NAMED = 20  # items per warning
+_SKIPPED = "Not restored, because they belong to another role, an extension or the whole database"
+_REASSIGNED = "The restoring role now owns the objects of these roles, because it cannot act as them"
+
+
+class SchemaLoader:
+    def __init__(
+        self,
+        session: Session,
+        scope: RestoreScope,
+        *,
+        search_path: str,
+        missing_roles: Collection[str],
+        untouched: Sequence[int],
+    ) -> None:
+        """`search_path` is the application's. `untouched` has the OIDs of the relations that must not be written."""
+        self._session, self._scope, self._search_path = session, scope, search_path
+        self._missing_roles, self._untouched = set(missing_roles), untouched
+        self._last: list[str] = []
+        self._owners: list[str] = []
+        self._notes: defaultdict[str, list[str]] = defaultdict(list)
+        self.created_roles: list[str] = []
+
+    async def load(self, text: Iterable[bytes | memoryview]) -> None:
+        statements = read_statements(text)
+        while (statement := await asyncio.to_thread(next, statements, None)) is not None:
+            if statement.rows is None:
+                await self._execute(statement)
+            else:
+                schema, table, *columns = identifiers(statement.sql)[1:-2]  # COPY … FROM stdin
+                await self.copy(schema, table, columns, statement.rows)
+
+    async def copy(self, schema: str, table: str, columns: Sequence[str] | None, rows: Iterator[bytes]) -> None:
+        async def pieces() -> AsyncIterator[bytes]:
+            while (piece := await asyncio.to_thread(next, rows, None)) is not None:
+                yield piece
+
+        if schema not in self._scope.schemas:
+            return
+        if await self._session.fetchval(_WRITABLE, schema, table, self._untouched):
+            await self._set_path(self._search_path)  # See load/search_path.py.
+            await self._session.copy_to_table(table, schema_name=schema, columns=columns, source=pieces())
+            await self._set_path("")
+        elif await asyncio.to_thread(sum, map(len, rows)) > len(b"\\.\n"):
+            self._notes[_SKIPPED].append(f"rows of {schema}.{table}")
+
+    async def finish(self, more: Sequence[str]) -> list[str]:
+        """Run the postponed statements and `more`, and return the warnings of the whole load."""
+        for sql in (*self._last, *self._owners, *more):
+            await self._try(sql)
+        warnings = []
+        for title, noted in self._notes.items():
+            items = list(dict.fromkeys(noted))
+            rest = f"; and {len(items) - _NAMED} more" if len(items) > _NAMED else ""
+            warnings.append(f"{title}: {'; '.join(items[:_NAMED])}{rest}.")
+        return warnings
+
+    async def _execute(self, statement: DumpStatement) -> None:
+        match action_for(statement, self._scope):
+            case LoadAction.RUN:
+                await self._run(statement)
+            case LoadAction.TRY:
+                await self._try(statement.sql)
+            case LoadAction.TRY_LAST:
+                self._last.append(statement.sql)
+            case LoadAction.SET_OWNER:
+                if await self._attempt(statement.sql):  # The new owner may not have CREATE on the schema yet.
+                    self._owners.append(statement.sql)
+            case LoadAction.REPORT_SKIPPED:
+                self._notes[_SKIPPED].append(str(statement.entry))
+            case LoadAction.REPORT_OWNER:
+                self._notes[_REASSIGNED].append(statement.entry.owner)
+            case LoadAction.REPORT_GRANTOR:
+                grantor = identifiers(statement.sql)[-1]
+                self._notes["The owner is now the grantor of privileges that these roles passed on"].append(grantor)
+            case LoadAction.IGNORE:
+                pass
+
+    async def _run(self, statement: DumpStatement) -> None:
+        sql, entry = statement.sql, statement.entry
+        if sql.startswith("SELECT pg_catalog.setval("):  # A rollback would not undo this on an existing sequence.
+            if not await self._session.fetchval(_WRITABLE, entry.schema, entry.name, self._untouched):
+                self._notes[_SKIPPED].append(str(entry))
+                return
+        elif sql.startswith("CREATE FUNCTION "):  # See replaced.check_dependents.
+            sql = sql.replace("CREATE", "CREATE OR REPLACE", 1)
+        elif COLUMN_OPTIONS.fullmatch(statement.outline.encode()):
+            sql = without_attribute_version(sql.encode()).decode()
+        elif oid := statement.created_large_object:
+            unlink = "SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid = $1"
+            if await self._session.fetchval(unlink, oid):
+                self._notes["These large objects were overwritten"].append(str(oid))
+        error = await self._attempt(sql)
+        if isinstance(error, _UNRESOLVED):  # The definition may call a function whose body has unqualified names.
+            await self._set_path(self._search_path)
+            error = await self._attempt(sql)
+            await self._set_path("")
+        if error is not None:
+            raise error
+
+    async def _try(self, sql: str) -> None:
+        error = await self._attempt(sql)
+        if error is not None and not isinstance(error, asyncpg.DuplicateObjectError):
+            shown = sql.partition(" SET ")[0].rstrip(";")  # A setting's value may be a secret.
+            cause = safe_error_text(error)
+            if sql.startswith("REFRESH "):
+                cause = without_row_values(cause)
+            self._notes[f"Skipped ({cause})"].append(shown)
+
+    async def _attempt(self, sql: str) -> asyncpg.PostgresError | None:
+        """Run a statement in a savepoint and return its error. Create the roles that it needs, if that is permitted."""
+        try:
+            await self._session.execute(f"SAVEPOINT attempt; {sql}; RELEASE attempt")
+        except asyncpg.PostgresError as error:
+            if str(getattr(error, "sqlstate", "")).startswith(_TRANSIENT):
+                raise
+            await self._session.execute("ROLLBACK TO attempt; RELEASE attempt")
+            if isinstance(error, asyncpg.UndefinedObjectError) and await self._create_grantees(sql):
+                return await self._attempt(sql)
+            return error
+        return None
+
+    async def _create_grantees(self, sql: str) -> bool:
+        grantees = re.split(r" USING \(| WITH CHECK \(", sql)[0].partition(" TO ")[2]
+        count = len(self.created_roles)
+        for role in sorted(self._missing_roles.intersection(identifiers(grantees))):
+            self._missing_roles.remove(role)
+            if await self._attempt(f"CREATE ROLE {quote(role)} NOLOGIN") is None:
+                self.created_roles.append(role)
+                self._notes["These roles were created by name only, without LOGIN or memberships"].append(role)
+        return len(self.created_roles) > count
+
+    async def _set_path(self, path: str) -> None:
+        await self._session.execute("SELECT pg_catalog.set_config('search_path', $1, false)", path)

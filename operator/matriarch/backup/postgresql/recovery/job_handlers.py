@@ -1,0 +1,80 @@
+"""Job handlers for the recovery of a physical backup. `jobs/kinds.py` names them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.backup.postgresql import interrupted_import, subscriptions
+from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
+from matriarch.backup.postgresql.recovery.volume import RecoveryRequest, describe_recovery, recover
+from matriarch.common.architecture import restore_warnings
+from matriarch.common.reasons import Reason
+from matriarch.jobs.backup_result import describe
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import RecoverTask, VerifyTask
+from matriarch.postgres.lsn import format_lsn
+
+
+async def run_recovery(job: Job, task: RecoverTask) -> Result:
+    """Restore the backup onto an instance's volume and replay WAL up to the recovery target."""
+    request = RecoveryRequest(
+        spec=job.spec,
+        task=task,
+        store=job.store,
+        keys=job.keys,
+        key_folder=job.folder,
+        tracker=job.tracker,
+        stop=job.stop,
+    )
+    done = await recover(request)
+    message = describe_recovery(done, task.moment)
+    return Result(
+        ok=True,
+        task="recover",
+        reason=Reason.COMPLETED,
+        message=message,
+        recover=done,
+        warnings=(
+            *restore_warnings(done.backup_architecture),
+            *interrupted_import.warnings(done.closed_by_import),
+            *subscriptions.warnings(done.subscriptions, own=done.own),
+        ),
+    )
+
+
+def check_recovery(job: Job, task: VerifyTask) -> Result:
+    """Check that the backup and the WAL archive reach the recovery target. Changes nothing."""
+    assert task.moment is not None
+    store, folder = job.find_cluster()
+    if task.written is not None:
+        job.tracker.step("Waiting")
+        until = task.moment.value if task.moment.kind == "time" else "the start of the restore"
+        job.tracker.note = f"Waiting for the WAL written up to {until} to be archived."
+        # After a timeout, the check reports what is missing.
+        await_archived(store, job.keys, task.written, job.stop.sleep)
+        job.tracker.step("Checking")
+    way = plan_recovery(
+        store,
+        task.backup,
+        job.keys,
+        task.moment,
+        allow_unencrypted=task.allow_unencrypted,
+        manifest_sha256=task.manifest_sha256,
+        written=task.written,
+        pause=job.stop.sleep,
+        check_only=True,
+    )
+    message = f"{way.opened.body.name} and all of its objects are present"
+    if way.route is not None:
+        message += f", and the archived WAL reaches {format_lsn(way.route.end)} on timeline {way.route.timeline}"
+    # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
+    backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
+    return Result(
+        ok=True,
+        task="verify",
+        reason=Reason.COMPLETED,
+        message=f"{message}.",
+        backup=backup,
+        warnings=(way.choice,) if way.choice else (),
+    )

@@ -1,0 +1,226 @@
+"""Find what a Restore of a multi-primary or sharded cluster needs in a store: a restore point, a spec and backups.
+
+Release 0.3 stored no records. Its restore points are derived from the names of the members' Backups.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import cached_property
+
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.point_records import RecordName, list_records
+from matriarch.backup.postgresql.wal_archive.restorable import choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.jsonclass import decode
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written
+from matriarch.decide.topology.members import COORDINATOR
+from matriarch.jobs.locate_spec import PAGE, Located, LocateTask, MemberPosition, PointRecord, pack
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.postgres.lsn import parse_lsn
+from matriarch.repository.catalog import read_catalog
+from matriarch.repository.folders import folders_of_name
+from matriarch.repository.names import timestamp
+from matriarch.repository.stores.factory import open_store
+
+WRITERS = ("w1", "w2", "w3")
+MAX_FALLBACK = timedelta(minutes=2)
+"""A failover can abandon the newest point. A point older than this is restored only if the user names it."""
+_JOIN_ARCHIVED = timedelta(seconds=5)
+"""A writer's archive that ends sooner after the record may end before that writer had finished joining."""
+
+
+class MemberFolder:
+    """One member's backups, WAL and records."""
+
+    def __init__(self, job: Job, member: str, system: str) -> None:
+        self._job, self.member, self.system = job, member, system
+        self.path = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}-{member}-{system}"
+        self.store = open_store(job.spec.required_store.below(self.path), job.stop)
+
+    @cached_property
+    def archive(self) -> Archive:
+        return read_archive(self.store, self._job.keys, int(self.system))
+
+    def read_record(self, name: RecordName) -> PointRecord:
+        keyring = Keyring(self._job.keys, time.time)
+        data = WalRepository(self.store, keyring, system=int(self.system), cluster=self._job.spec.cluster).get(name)
+        try:
+            return decode(PointRecord, json.loads(data or b""))
+        except ValueError as error:
+            raise Corrupt(f"The record {name} cannot be read: {error}.", reason=Reason.OBJECT_CORRUPT) from error
+
+    def plan(self, before: Target, target: Target, position: MemberPosition | None = None) -> tuple[str, Route]:
+        """Return a source for `Located` that ended by `before`, and its route. Raises Refused unless it has one."""
+        try:
+            body = choose_backup(self.store, self._job.keys, before, self.archive)[0].body
+            route = require_route(self.archive, body, target, torn=True)
+        except Refused as error:
+            raise Refused(f"{self.path}: {error}", reason=error.reason) from error
+        written = Written(position.timeline, parse_lsn(position.end)) if position and position.timeline else None
+        if written is not None and not route.holds(written, self.archive):
+            lacks = route.lacks or "the WAL of the restore point"
+            raise Refused(f"The archive in {self.path} lacks {lacks}.", reason=Reason.WAL_MISSING)
+        return f"{self.member} {self.system} {body.id}", route
+
+
+def run(job: Job, task: LocateTask) -> Result:
+    job.store.check()
+    if task.shard is not None:
+        source, route = MemberFolder(job, task.shard.name, task.shard.system).plan(LATEST, LATEST, task.shard)
+        found = Located(sources=(source,), time=timestamp(route.until))
+    else:
+        found = _locate_cluster(job, task)
+    return Result(ok=True, task="locate", reason=Reason.COMPLETED, message="The backups were found.", located=found)
+
+
+def _locate_cluster(job: Job, task: LocateTask) -> Located:
+    first = _first_member(job, task)
+    recorded = list(list_records(first.store).values())
+    until = datetime.fromisoformat(task.time) if task.time else None
+    names = [n for n in recorded if task.name in (None, n.point) and (until is None or n.created <= until)]
+    if task.page and names:
+        return _describe(first, first.read_record(names[-1]), task.page)
+    if first.member != COORDINATOR:
+        if task.name is not None:
+            raise Refused("Writers have no common restore point: name a time instead.", reason=Reason.BAD_SPEC)
+        return _locate_writer(job, first, first.read_record((names or recorded[:1])[-1]) if recorded else None, task)
+    if names:
+        return _locate_point(job, first, names)
+    if until is not None:
+        oldest = f" The oldest is of {timestamp(recorded[0].created)}." if recorded else ""
+        raise Refused(f"No restore point is recorded before {task.time}.{oldest}", reason=Reason.TARGET_TOO_EARLY)
+    return _locate_unrecorded(job, first, task)
+
+
+def _folders(job: Job, member: str) -> list[MemberFolder]:
+    found = folders_of_name(job.store, job.spec.cluster.namespace, f"{job.spec.cluster.name}-{member}")
+    return [MemberFolder(job, member, path.rpartition("-")[2]) for path, summary in found.items() if summary.backups]
+
+
+def _first_member(job: Job, task: LocateTask) -> MemberFolder:
+    """Return the folder of the coordinator or of a writer. The newest of several could be an empty successor."""
+    parent = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}"
+    if task.folder:
+        if match := re.fullmatch(rf"{re.escape(parent)}-(co|w\d)-(\d+)", task.folder):
+            return MemberFolder(job, match[1], match[2])
+        raise Refused(f"{task.folder} is not the folder of {parent}'s coordinator or writer.", reason=Reason.BAD_SPEC)
+    writers: list[MemberFolder] = next(filter(None, (_folders(job, name) for name in WRITERS)), [])
+    found = [*_folders(job, COORDINATOR), *writers]
+    if not found:
+        raise Refused(
+            f"{job.store.address} has no backup of a multi-primary or sharded cluster {parent}. Set "
+            "source.store.parent to its former namespace and name.",
+            reason=Reason.BACKUP_NOT_FOUND,
+        )
+    if len(found) > 1:
+        ends = [max((m.body.finished for m in read_catalog(f.store).manifests), default="?") for f in found[-4:]]
+        listed = ", ".join(f"{f.path} (last backup {end})" for f, end in zip(found[-4:], ends, strict=True))
+        raise Refused(
+            f"{len(found)} clusters were named {parent}. Also set source.store.cluster to one of: {listed}.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
+    return found[0]
+
+
+def _describe(folder: MemberFolder, record: PointRecord, page: int = 0) -> Located:
+    packed = pack(record.spec)
+    text, pages = packed[page * PAGE : (page + 1) * PAGE], -(-len(packed) // PAGE)
+    return Located(folder=folder.path, name=record.name, time=record.created, spec=text, pages=pages)
+
+
+def _locate_point(job: Job, coordinator: MemberFolder, names: list[RecordName]) -> Located:
+    """Return the last of these points. If it cannot be restored, look for one that can, at growing distances."""
+    folders = {(COORDINATOR, coordinator.system): coordinator}
+    errors: list[Refused | Corrupt] = []
+
+    def source(position: MemberPosition, point: str) -> str:
+        if (key := (position.name, position.system)) not in folders:
+            folders[key] = MemberFolder(job, *key)
+        return folders[key].plan(Target("lsn", position.start), Target("name", point), position)[0]
+
+    for distance in sorted({min(round(1.3**n), len(names)) for n in range(60)}):
+        name = names[-distance]
+        try:
+            record = coordinator.read_record(name)
+            sources = tuple(source(position, record.name) for position in record.members)
+        except (Refused, Corrupt) as error:
+            errors.append(error)
+            continue
+        if names[-1].created - name.created <= MAX_FALLBACK:
+            return replace(_describe(coordinator, record), sources=sources)
+        raise Refused(
+            f"{errors[0]} The earlier restore point of {record.created} is complete. To accept the loss of later "
+            f"writes, set recoveryTarget.name to {record.name}.",
+            reason=errors[0].reason,
+        )
+    raise errors[0]
+
+
+def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, task: LocateTask) -> Located:
+    """Choose the writer whose archive ends last. Without a record, other writers are not known to have had the data."""
+    target = Target("time", task.time) if task.time else LATEST
+    others = [m for m in record.members if m.name != first.member] if record else []
+    active_from = datetime.fromisoformat(record.created) + _JOIN_ARCHIVED if record else None
+    found, errors = [], []
+    for folder in (first, *(MemberFolder(job, m.name, m.system) for m in others)):
+        try:
+            source, route = folder.plan(target, target)
+        except (Refused, Corrupt) as error:
+            errors.append(error)
+            continue
+        end = datetime.fromisoformat(task.time) if task.time else route.until
+        if folder is first or (active_from is not None and end >= active_from):
+            found.append((end, source, folder))
+    if not found:
+        raise errors[0]
+    end, source, folder = max(found, key=lambda each: each[0])
+    if not task.time and (later := list(list_records(folder.store).values())):
+        first, record = folder, folder.read_record(later[-1])  # the first writer may have been down for long
+    return replace(_describe(first, record) if record else Located(), sources=(source,), time=timestamp(end))
+
+
+def _locate_unrecorded(job: Job, coordinator: MemberFolder, task: LocateTask) -> Located:
+    if task.shards is None:
+        raise Refused(
+            f"{coordinator.path} has no record of {task.name or 'a restore point'}. For a backup of release 0.3, set "
+            "target.overrides.replication to that of the lost cluster, with its engine and number of shards.",
+            reason=Reason.BACKUP_NOT_FOUND,
+        )
+    *shards, surplus = [[_parts(folder) for folder in _folders(job, f"s{n + 1}")] for n in range(task.shards + 1)]
+    for point, (finished, source) in sorted(_parts(coordinator).items(), key=lambda item: item[1], reverse=True):
+        # A repeated attempt added a number to the name.
+        is_wanted = task.name is None or re.fullmatch(rf"{re.escape(point)}(-\d\d?)?", task.name)
+        parts = [[each[point] for each in shard if point in each] for shard in shards]
+        if is_wanted and all(parts):
+            if task.name is None and any(point in each for each in surplus):
+                raise Refused(
+                    f"Backup {point} has more than {task.shards} shards: correct target.overrides.replication. If that "
+                    f"shard was removed during the Backup, set recoveryTarget.name to {point}.",
+                    reason=Reason.BAD_SPEC,
+                )
+            # An earlier cluster of this name can have had a Backup of the same name.
+            nearest = [min((abs(at - finished), each) for at, each in part)[1] for part in parts]
+            return Located(name=task.name or point, time=timestamp(finished), sources=(source, *nearest))
+    raise Refused(
+        f"{coordinator.path} has no restore point {task.name or 'at all'} with backups of {task.shards} shards.",
+        reason=Reason.BACKUP_NOT_FOUND,
+    )
+
+
+def _parts(folder: MemberFolder) -> dict[str, tuple[datetime, str]]:
+    """Return the end and the source of a member's backups, by the name of the parent's Backup."""
+    found = {}
+    for body in sorted((m.body for m in read_catalog(folder.store).manifests), key=lambda body: body.sequence):
+        match = re.fullmatch(rf"(.+)-{folder.member}((?:-\d{{14}})?)", body.resource or "")
+        if match and body.physical is not None:
+            source = f"{folder.member} {folder.system} {body.id}"
+            found[match[1] + match[2]] = datetime.fromisoformat(body.finished), source
+    return found

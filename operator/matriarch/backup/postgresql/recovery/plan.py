@@ -1,0 +1,209 @@
+"""Plan a recovery: choose the backup, and check that it and the WAL archive reach the recovery target.
+
+Every check that can refuse a recovery runs here, before anything is changed. It reads the manifests, maps and pack
+listings of the backup chain, the WAL listing and the timeline histories, but no data.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC
+
+from matriarch.backup.postgresql.recovery import restore as physical_restore
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.subprocesses import tool_version
+from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
+from matriarch.decide.restore.recovery_window import BaseBackup
+from matriarch.decide.verdict import Verdict
+from matriarch.jobs.spec import RecoveryTarget, WalPoint
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn
+from matriarch.postgres.version import VERSIONS
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+
+WAIT = 300.0  # Seconds to wait for the source to archive a completed segment.
+HOLE_WAIT = 60.0  # Seconds during which a slower upload may still fill a gap near the end of the archive.
+_LOOK = 3.0  # Seconds between polls.
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryPlan:
+    """The backup to restore and the WAL to replay. LSNs are byte positions.
+
+    `route` and `archive` are None if only the backup's own WAL is replayed. `choice` is a message for the user about
+    why this backup was chosen, or why recovery ends before the newest WAL. For a time target, `whole` is an LSN before
+    which the archive holds every commit up to that time. It is None if that is unknown.
+    """
+
+    opened: OpenedManifest
+    target: Target
+    archive: Archive | None
+    route: Route | None
+    choice: str = ""
+    whole: int | None = None
+
+    @property
+    def wal(self) -> int:
+        """Estimate the number of WAL bytes to replay."""
+        physical = self.opened.body.physical
+        assert physical is not None
+        end = parse_lsn(physical.stop_lsn)
+        if self.route is not None and self.archive is not None:
+            end = expected_end(base_of(self.opened.body), self.archive, self.route, self.target)
+        return max(0, end - parse_lsn(physical.start_lsn))
+
+
+def target_of(moment: RecoveryTarget) -> Target:
+    """Convert a recovery target from the Job spec. Raises Refused for a value that PostgreSQL would reject."""
+    try:
+        return LATEST if moment.kind == "backup" else Target(moment.kind, moment.value)
+    except ValueError as error:
+        raise Refused(f"{error}.", reason=Reason.BAD_SPEC) from None
+
+
+def plan_recovery(
+    store: Store,
+    wanted: str,
+    keys: tuple[Kek, ...],
+    moment: RecoveryTarget,
+    *,
+    allow_unencrypted: bool = False,
+    manifest_sha256: str | None = None,
+    written: WalPoint | None = None,
+    pause: Callable[[float], None] = time.sleep,
+    check_only: bool = False,
+) -> RecoveryPlan:
+    """Choose the backup and plan its recovery to the target `moment`.
+
+    `wanted` is any form of a backup id, or `latest` for the newest good backup that ended before the target. `pause` is
+    used to wait for an upload in progress to fill a gap in the archive. With `check_only`, recovery will run in another
+    Job, whose image is chosen by the backup's version.
+
+    Raises Refused, Corrupt or Unavailable, each with advice on what to do.
+    """
+    target = target_of(moment)
+    store.check()
+    archive, name, choice = None, wanted, ""
+    if wanted == "latest":
+        archive = read_archive(store, keys) if moment.kind != "backup" else None
+        found, choice = choose_backup(store, keys, target, archive or Archive(histories={}, segments={}))
+        name = found.body.file
+    opened = physical_restore.find(store, name, keys, allow_unencrypted)
+    if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    if opened.body.suspect:
+        raise Refused(
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup; choose "
+            "another backup.",
+            reason=Reason.SUSPECT,
+        )
+    _same_version(opened, check_only=check_only)
+    unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
+    if moment.kind == "backup":
+        return RecoveryPlan(opened, target, None, None)
+    known, end = _written(written) if written is not None else None, time.monotonic() + HOLE_WAIT
+    archive = archive or read_archive(store, keys, int(opened.body.origin.system_identifier))
+    while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
+        pause(_LOOK)
+        archive = read_archive(store, keys, int(opened.body.origin.system_identifier))
+    led = route(base_of(opened.body), archive, target, known, torn=True)
+    holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
+    # A live source still has the missing WAL, so do not accept losing it.
+    way = require_route(archive, opened.body, target, known, torn=known is None or holds)
+    if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
+        raise Refused(
+            f"The source has written WAL up to {format_lsn(known.lsn)}, but its archive ends at "
+            f"{format_lsn(way.end)}. Create a new Restore once archiving has caught up, or specify a target "
+            "time.",
+            reason=Reason.WAL_MISSING,
+        )
+    if moment.kind == "latest" and not holds:
+        choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
+    whole = known.lsn if known is not None and holds and moment.kind == "time" else None
+    return RecoveryPlan(opened, target, archive, way, choice, whole)
+
+
+def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
+    """Return whether the source has WAL that is not yet archived. After a failover, that may be its whole timeline."""
+    if way.timeline == source.timeline:
+        return way.end < source.lsn
+    return all(timeline < source.timeline for timeline, _ in archive.segments)
+
+
+def _may_be_uploading(
+    store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: Written | None
+) -> bool:
+    """Return whether a needed segment is missing before the end of the archive and may still be uploading.
+
+    Several segments are uploaded concurrently, so a later one can appear first.
+    """
+    made = base_of(opened.body)
+    found = route(made, archive, target, written, torn=written is not None)
+    if isinstance(found, Route) and (written is None or found.holds(written, archive)):
+        return False
+    there = route(made, archive, Target("immediate"))
+    if isinstance(there, Verdict) or not there.lacks:
+        return False
+    return (store.now() - max(archive.segments.values())).total_seconds() < HOLE_WAIT
+
+
+def early_end_message(found: Route, made: BaseBackup) -> str:
+    """Return a message for the user if recovery cannot reach the end of the written WAL, or else an empty string."""
+    if found.lacks:
+        return (
+            f"{found.lacks} is not in the archive, so later WAL cannot be replayed: the latest restorable "
+            f"point is {format_lsn(found.end)}, archived at {found.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
+        )
+    if found.end > made.stop:
+        return ""
+    return (
+        "No archived WAL follows this backup, so the latest restorable point is the end of the backup, "
+        f"{made.finished.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
+    )
+
+
+def await_archived(
+    store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = WAIT
+) -> bool:
+    """Wait until the segment that ends at `written` is archived. Return False on timeout."""
+    wanted, end = _written(written), time.monotonic() + within
+    store.check()
+    while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store).segments:
+        if time.monotonic() > end:
+            return False
+        pause(_LOOK)
+    return True
+
+
+def _written(point: WalPoint) -> Written:
+    return Written(point.timeline, parse_lsn(point.lsn))
+
+
+def _same_version(opened: OpenedManifest, *, check_only: bool) -> None:
+    physical = opened.body.physical
+    if physical is not None and physical.wal_segment_size != SEGMENT_SIZE:
+        raise Refused(
+            f"{opened.body.name} has WAL segments of {physical.wal_segment_size >> 20} MiB, but Matriarch "
+            "clusters use 16 MiB; restore it into a directory with the CLI.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+    made = opened.body.origin.major
+    if check_only and str(made) in VERSIONS:
+        return
+    if made != (here := tool_version("postgres", made)[0]):
+        raise Refused(
+            f"{opened.body.name} is from PostgreSQL {made}, but this image has {here}, and a physical backup "
+            f"needs the same major version. Use an image with PostgreSQL {made}, or restore a logical backup.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )

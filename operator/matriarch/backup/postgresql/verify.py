@@ -1,0 +1,198 @@
+"""Verify every backup under a cluster's store prefix in full, and the small metadata objects beside them.
+
+Without the key, a backup's first object is still checked against the digest in its manifest. Its other objects are
+checked only by size.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+
+from matriarch.backup.postgresql.load import loader
+from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.common.workers import work
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.repository import catalog, failed_checks, lineage, manifest_reader, ownership
+from matriarch.repository.catalog import Catalog
+from matriarch.repository.crypto.format import canonical
+from matriarch.repository.crypto.keys import Kek, key_for_slot
+from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.pipeline import check_stored
+from matriarch.repository.stores.base import Store
+
+UNOPENED = {
+    Reason.KEY_MISSING: "encrypted, and no key was given",
+    Reason.WRONG_KEY: "encrypted with a key that was not given",
+    Reason.UNENCRYPTED: "not encrypted although a key was given, so it cannot be authenticated",
+}
+"""Reasons why a backup cannot be opened, so that it is not known to be either intact or damaged."""
+_AT_ONCE = 8  # Number of small objects read concurrently.
+
+
+@dataclass(frozen=True, slots=True)
+class BackupVerification:
+    """The result for one backup. It is intact if it has no `fault` and no reason why it stayed `unopened`."""
+
+    manifest: Manifest
+    fault: str | None = None
+    unopened: str | None = None
+
+    @property
+    def whole(self) -> bool:
+        return self.fault is None and self.unopened is None
+
+
+def read_all(
+    store: Store,
+    known: Catalog,
+    keys: tuple[Kek, ...],
+    allow_unencrypted: bool,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> Iterator[BackupVerification]:
+    """Verify each backup, parents before their incrementals. Skip backups that retention deleted in the meantime.
+
+    Raises Unavailable if the store is unreachable, because that is no evidence of damage to a backup.
+    """
+    faults: dict[str, str | None] = {}
+    for manifest in reversed(known.manifests):
+        read = _read(store, known, manifest, keys, allow_unencrypted, tracker, stop)
+        if read.fault is not None and store.get(manifest.key) is None:
+            continue
+        parent = lineage.parent_of(manifest.body)
+        if read.fault is None and parent is not None and faults.get(parent) is not None:
+            read = BackupVerification(manifest, f"it builds on {parent}, which is damaged")
+        faults[manifest.body.id] = read.fault
+        yield read
+
+
+def find_damaged_survivors(
+    store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+) -> tuple[str, ...]:
+    """Read the full backups that a deletion would leave, until one is intact. Return the IDs of the damaged ones.
+
+    The catalog shows only sizes, so without this a deletion could leave nothing but backups with changed bytes.
+    """
+    known, damaged = catalog.read_catalog(store), list[str]()
+    failed = failed_checks.read_failures(store, known)
+    survivors = [m for m in known.manifests if m.body.id not in {*to_delete, *failed} and not m.body.suspect]
+    for manifest in sorted(survivors, key=lambda m: m.body.physical is None and not m.body.tables):  # empty ones last
+        if lineage.parent_of(manifest.body) is not None:
+            continue
+        if _read(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop).fault is None:
+            break
+        damaged.append(manifest.body.id)
+    return tuple(damaged)
+
+
+def _read(
+    store: Store,
+    known: Catalog,
+    manifest: Manifest,
+    keys: tuple[Kek, ...],
+    allow_unencrypted: bool,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> BackupVerification:
+    try:
+        try:
+            opened = manifest_reader.open_trusted(store, manifest, keys, allow_unencrypted)
+        except Refused as error:
+            if error.reason not in UNOPENED:
+                raise
+            _compare_sealed(store, manifest, tracker, stop)
+            return BackupVerification(manifest, unopened=UNOPENED[Reason(error.reason)])
+        if opened.body.physical is None:
+            loader.check_object(store, opened, tracker, stop)
+        else:
+            unpacking.verify(store, opened, tracker, stop, keys=keys, chain=False, known=known)
+    except (Corrupt, Refused) as error:
+        return BackupVerification(manifest, str(error))
+    except Unavailable as error:
+        return BackupVerification(manifest, describe_unreadable(store, error))
+    return BackupVerification(manifest)
+
+
+def describe_unreadable(store: Store, error: Unavailable) -> str:
+    """Describe the fault of a single unreadable object, such as a file on a bad disk sector.
+
+    Re-raises `error` if the whole store is unavailable or the operation was cancelled.
+    """
+    if error.reason == Reason.CANCELLED:
+        raise error
+    try:
+        store.check()
+    except MatriarchError:
+        raise error from None
+    return f"It cannot be read, although the store is reachable: {error}"
+
+
+def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, stop: StopFlag) -> None:
+    """Check a backup without its key: the first object by digest, the others by size. Raises Corrupt."""
+    tracker.step("Comparing", bytes_total=manifest.body.object.stored_size)
+    with failed_checks.recording(store, manifest, Depth.READ, is_complete=False):
+        check_stored(store, manifest.body.object, tracker, stop)
+        if not catalog.is_complete(store, manifest):
+            raise Corrupt("One of its objects is missing or has the wrong size.", reason=Reason.OBJECT_MISSING)
+
+
+def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
+    """Return the system identifier of a store prefix, and the fault of its owner marker, if any.
+
+    The manifests record the identifier too. They take precedence if the marker is unreadable or matches none of them.
+    """
+    named = Counter(m.body.origin.system_identifier for m in known.manifests)
+    raw = store.get(ownership.OWNER)
+    try:
+        marked = json.loads(raw or b"")
+        own = str(int(marked["system_identifier"]))
+        whole = canonical(marked) == raw and marked.get("sha256") in (None, ownership.digest(marked))
+        fault = None if whole else "it was altered"
+    except (ValueError, KeyError, TypeError, RecursionError):
+        own, fault = None, "it is missing" if raw is None else "it cannot be read"
+    if named and own not in named:
+        fault = fault or f"it names database system {own}, but the backups belong to a different one"
+        own = named.most_common(1)[0][0]
+    return (int(own) if own is not None and own.isdecimal() else None), fault
+
+
+def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
+    """Verify added key slots and the tombstones of deleted backups. Return the faults by object key.
+
+    A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
+    """
+    given, found = [key for key in keys if key.opens], dict[str, str]()
+
+    def slot(key: str, raw: bytes) -> None:
+        _, dek, name = key.split("/")
+        value = json.loads(raw)
+        if canonical(value) != raw or f"{value['kek']}.json" != name:
+            raise Corrupt("it was altered")
+        if (kek := key_for_slot(given, value)) is not None:
+            kek.unwrap(dek, value)
+
+    def tombstone(key: str, raw: bytes) -> None:
+        manifest = FullManifest.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")
+        # No digest in the manifest covers its HMAC, so check that too.
+        manifest_reader.open_manifest(store, manifest, keys)
+
+    def one(_: int, item: tuple[str, Callable[[str, bytes], None]]) -> None:
+        key, check = item
+        try:
+            if (raw := store.get(key)) is not None:
+                check(key, raw)
+        except Refused:
+            return  # Written by a later version, or encrypted with another key.
+        except (Corrupt, ValueError, KeyError, TypeError, RecursionError) as error:
+            found[key] = str(error) if isinstance(error, Corrupt) else "it cannot be read"
+
+    items = [(e.key, slot) for e in store.list("keys")] + [(e.key, tombstone) for e in store.list("tombstones")]
+    work(items, _AT_ONCE, lambda: one, stop)
+    return found

@@ -1,0 +1,371 @@
+"""Upload completed WAL files before PostgreSQL asks for them, and answer its archive_command.
+
+The archiver keeps no essential state. `archive_status` shows what must be archived, and the store shows what has been.
+After a kill at any point, the next process resumes from those two. A file that was uploaded but not acknowledged is
+found in the store with the same content.
+
+The primary uploads. A replica keeps its copy of each segment until the primary has uploaded it, and uploads whatever is
+missing once it is promoted (PostgreSQL runs with archive_mode = always). Otherwise a failover would silently lose the
+segments that the old primary had completed but not uploaded. A replica also uploads a file that is still missing after
+STORES_ITSELF, because its primary may be a newer clone without that file, or unable to reach the store.
+
+In that mode a replica marks two kinds of unneeded files as ready: tombstone history files, and the segment in which a
+timeline ended. They are acknowledged without an upload, the latter once the next timeline's segment is stored.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Literal, TypeVar
+
+from matriarch.backup.postgresql.wal_archive import plan
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
+from matriarch.backup.postgresql.wal_archive.point_records import name_of
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
+from matriarch.backup.postgresql.wal_archive.segment import zero_after_record
+from matriarch.backup.postgresql.wal_archive.wal_directory import FileId, WalDirectory
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.jsonclass import decode
+from matriarch.jobs.locate_spec import PointRecord, unpack
+from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.timeline import history_file
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+STORES_ITSELF = 120.0  # Seconds that a replica waits for the primary before it uploads a file itself.
+# Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
+NEVER_COMES = 300.0
+CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
+LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
+RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
+
+_FILE_FAULTS = frozenset(
+    {
+        ArchiveReason.BAD_SEGMENT,
+        ArchiveReason.SPLIT_BRAIN,
+        ArchiveReason.FILE_GONE,
+        ArchiveReason.OTHER_SYSTEM,
+        "ObjectCorrupt",
+        "ManifestCorrupt",
+    }
+)
+
+_CREDENTIALS = frozenset({"CredentialsRefused", "CredentialsMissing", "KeyMissing", "WrongKey", "BadKey"})
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveResponse:
+    """The reply to an archive request: `ok` if the file is stored, or `no` with an error message."""
+
+    word: Literal["ok", "no"]
+    why: str = ""
+
+
+@dataclass(slots=True)
+class _State:
+    ready: dict[WalName, float] = field(default_factory=dict)
+    looked_at: float = -1e9
+    stored: dict[str, FileId] = field(default_factory=dict)
+    histories: set[int] = field(default_factory=set)
+    extra: dict[WalName, float] = field(default_factory=dict)  # History files that PostgreSQL does not ask to archive.
+    pauses: dict[str, Backoff] = field(default_factory=dict)
+    errors: dict[str, str] = field(default_factory=dict)
+    store: Backoff = field(default_factory=Backoff)
+    running: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+
+
+class Archiver:
+    """The WAL uploader. `open_vault` is called in a thread, once the system identifier is known."""
+
+    def __init__(
+        self,
+        folder: WalDirectory,
+        open_repository: Callable[[int], WalRepository],
+        *,
+        parallel: int = 4,
+        leads: bool | None = None,
+        patience: float = 45.0,
+    ) -> None:
+        self._folder, self._open_repository = folder, open_repository
+        self._parallel, self._patience = parallel, patience
+        self.leads = leads
+        self._repository: WalRepository | None = None
+        self._next_claim = 0.0
+        self._state = _State()
+        self._wake = asyncio.Event()
+        self._changed = asyncio.Condition()
+        self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="archive")
+        self._system = 0
+        self._told: dict[str, object] = {}
+        self._count = self._bytes = 0
+        self._last: WalName | None = None
+        self._last_at: float | None = None
+        self._error, self._reason = "", ""
+        self._failing_since: float | None = None
+
+    async def run(self) -> None:
+        """Archive WAL until cancelled."""
+        while True:
+            self._wake.clear()
+            try:
+                await self._turn()
+            except MatriarchError as error:
+                self._fail(error)
+                self._state.store = self._state.store.longer(time.monotonic())
+            except OSError as error:
+                self._fail(Unavailable(f"pg_wal cannot be read: {error}"))
+            try:
+                async with asyncio.timeout(LOOK_EVERY):
+                    await self._wake.wait()
+            except TimeoutError:
+                pass
+
+    async def push(self, text: str, device: int, inode: int) -> ArchiveResponse:
+        """Wait for a file to be stored, and answer archive_command. `device` and `inode` identify the file."""
+        name = parse(text)
+        if name is None:
+            return ArchiveResponse("no", f"{text} is not a valid WAL archive file name")
+        state, until = self._state, time.monotonic() + self._patience
+        known = await self._in_thread(lambda: self._folder.identify(name))
+        if known is None or (known.device, known.inode) != (device, inode):
+            return ArchiveResponse("no", f"{text} is not in the pg_wal directory that this archiver serves")
+        if state.stored.get(text, known) != known:
+            del state.stored[text]  # The file was replaced after it was stored, so read it again.
+        if name not in state.ready:
+            state.looked_at = -1e9
+        self._wake.set()
+        while state.stored.get(text) != known:
+            if time.monotonic() >= until or text in state.errors:
+                return ArchiveResponse(
+                    "no", state.errors.get(text) or self._error or f"{text} is not archived yet; archiving continues"
+                )
+            try:
+                async with asyncio.timeout(1.0):
+                    async with self._changed:
+                        await self._changed.wait()
+            except TimeoutError:
+                pass
+        return ArchiveResponse("ok")
+
+    async def store_last(self, text: str, lsn: int) -> ArchiveResponse:
+        """Store the final segment of a demoted cluster as a partial segment, up to the shutdown record at `lsn`.
+
+        That segment will never be full, and a cluster that follows the archive needs the record in order to take over.
+        """
+        segment, repository = parse(text), self._repository
+        if segment is None or segment.kind != "segment" or repository is None:
+            return ArchiveResponse("no", f"{text} cannot be archived now")
+        last = WalName(f"{text}.partial", "partial")
+
+        def store() -> None:
+            if not repository.has(last):
+                repository.claim()
+                repository.put(last, zero_after_record(segment, self._folder.read(segment), lsn))
+
+        try:
+            await self._in_thread(store)
+        except MatriarchError as error:
+            return ArchiveResponse("no", str(error))
+        return ArchiveResponse("ok")
+
+    async def store_record(self, packed: str) -> ArchiveResponse:
+        """Store the record of a restore point. See `point_records.py`."""
+        if (repository := self._repository) is None:
+            return ArchiveResponse("no", self._error or "the archiver is starting")
+
+        def store() -> None:
+            text = unpack(packed)
+            if not repository.has(name := name_of(decode(PointRecord, json.loads(text)))):
+                repository.put(name, text.encode())
+
+        try:
+            await self._in_thread(store)
+        except (MatriarchError, ValueError) as error:
+            return ArchiveResponse("no", str(error))
+        return ArchiveResponse("ok")
+
+    def report(self) -> ArchiverReport:
+        state = self._state
+        open_files = {n: since for n, since in state.ready.items() if n.text not in state.stored}
+        now = time.time()
+        last = self._last
+        return ArchiverReport(
+            leads=bool(self.leads),
+            system=str(self._system) if self._system else "",
+            store=self._repository.address if self._repository is not None else "",
+            stored=self._count,
+            stored_bytes=self._bytes,
+            last_name=last.text if last is not None else "",
+            last_lsn=format_lsn(last.end) if last is not None and last.holds_wal else "",
+            last_at=self._last_at,
+            pending=len(open_files),
+            oldest_pending=max(0.0, now - min(open_files.values(), default=now)),
+            error=self._error,
+            reason=self._reason,
+            failing_since=self._failing_since,
+        )
+
+    async def _turn(self) -> None:
+        state = self._state
+        await self._look()  # Poll even during a store outage. The backlog shows what losing the volume would cost.
+        if time.monotonic() < state.store.until:
+            return
+        if self._repository is None:
+            self._system = await self._in_thread(self._folder.own_system)
+            self._repository = await self._in_thread(lambda: self._open_repository(self._system))
+        if not state.ready:
+            return
+        await self._adopt_histories()
+        for name in next_files(self._seen(), parallel=self._parallel, now=time.monotonic()):
+            state.running[name.text] = asyncio.create_task(self._work(name))
+
+    def _seen(self) -> ArchiverState:
+        state = self._state
+        ready = (*state.ready, *(n for n in state.extra if n not in state.ready))
+        return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store)
+
+    async def _look(self) -> None:
+        """List the ready files again, unless the last listing is recent and still has enough work."""
+        state = self._state
+        left = sum(n.text not in state.stored and n.text not in state.running for n in state.ready)
+        if time.monotonic() - state.looked_at < RESCAN_AFTER and left >= self._parallel:
+            return
+        state.ready = await self._in_thread(self._folder.ready)
+        state.looked_at = time.monotonic()
+        names = {n.text for n in state.ready}
+        for gone in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
+            del state.stored[gone]
+        for name in tuple(state.extra):
+            if await self._in_thread(lambda n=name: self._folder.identify(n)) is None:  # type: ignore[misc] # bound
+                del state.extra[name]  # The data directory was replaced, so check the archive for it again.
+        names |= {n.text for n in state.extra}
+        state.pauses = {n: p for n, p in state.pauses.items() if n in names}
+        state.errors = {n: e for n, e in state.errors.items() if n in names}
+
+    async def _adopt_histories(self) -> None:
+        repository, state = self._repository, self._state
+        assert repository is not None
+        for timeline in wanted_histories(self._seen()):
+            name = parse(history_file(timeline))
+            assert name is not None
+            if await self._in_thread(lambda n=timeline: self._folder.has_history(n)):  # type: ignore[misc]  # bound
+                state.extra.setdefault(name, time.time())
+            elif await self._in_thread(lambda n=name: repository.has(n)):  # type: ignore[misc]  # bound
+                state.histories.add(timeline)
+            else:
+                log.error("the history file of timeline %d is in neither pg_wal nor the archive", timeline)
+                state.histories.add(timeline)
+
+    async def _work(self, name: WalName) -> None:
+        """Archive one file and record the outcome in the state. Never raises."""
+        state = self._state
+        try:
+            before = await self._in_thread(lambda: self._folder.identify(name))
+            size = await self._in_thread(lambda: self._store(name))
+            after = await self._in_thread(lambda: self._folder.identify(name))
+            if before is None or before != after:
+                raise Unavailable(f"{name} changed while it was being read", reason=ArchiveReason.FILE_GONE)
+        except MatriarchError as error:
+            self._failed(name, error)
+        except Exception as error:
+            log.exception("%s", name)
+            self._failed(name, Refused(f"{name}: {error!r}", reason="InternalError"))
+        else:
+            self._succeeded(name, after, size)
+        finally:
+            state.running.pop(name.text, None)
+            self._wake.set()
+            async with self._changed:
+                self._changed.notify_all()
+
+    def _store(self, name: WalName) -> int:
+        repository = self._repository
+        assert repository is not None
+        data = self._folder.read(name)
+        self._folder.own_system()  # Check after the read, in case the data directory was replaced meanwhile.
+        if self._folder.is_tombstone(name):
+            return 0
+        if name.kind == "partial" and repository.has(name):
+            return 0  # The copy that a demotion stored has different padding, and one copy is enough.
+        waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))
+        if name.kind == "segment" and (left := self._folder.goes_on_in(name)) is not None:
+            after, lsn = left
+            if repository.has(after):
+                return 0
+            if waited < NEVER_COMES or self._folder.identify(after) is not None:
+                raise Unavailable(
+                    f"the timeline ends within {name}, and {after} is not archived yet", reason=ArchiveReason.NOT_YET
+                )
+            # The next timeline's segment was removed before archiving was enabled. Store this one as partial, or all
+            # later WAL would wait for it until the volume is full.
+            name, data = _up_to(name, data, lsn)
+            if repository.has(name):
+                return 0
+        if self.leads or waited > STORES_ITSELF:
+            if time.monotonic() >= self._next_claim:
+                repository.claim()
+                self._next_claim = time.monotonic() + CLAIM_INTERVAL
+            return repository.put(name, data)
+        if not repository.confirm(name, data):
+            raise Unavailable(f"the primary has not archived {name} yet", reason=ArchiveReason.NOT_YET)
+        return 0
+
+    def _succeeded(self, name: WalName, identity: FileId, size: int) -> None:
+        state = self._state
+        state.stored[name.text] = identity
+        state.pauses.pop(name.text, None)
+        state.errors.pop(name.text, None)
+        state.extra.pop(name, None)
+        state.store = Backoff()
+        if name.kind == "history":
+            state.histories.add(name.timeline)
+        self._count += 1
+        self._bytes += size
+        self._last_at = time.time()
+        if name.kind == "segment" and (self._last is None or name.text > self._last.text):
+            self._last = name
+        if not state.errors:
+            self._error, self._reason, self._failing_since = "", "", None
+
+    def _failed(self, name: WalName, error: MatriarchError) -> None:
+        state, now = self._state, time.monotonic()
+        reason = getattr(error, "reason", "")
+        pause = state.pauses.get(name.text, Backoff())
+        if reason == ArchiveReason.NOT_YET:
+            state.pauses[name.text] = pause.longer(
+                now, first=plan.WAIT_FOR_PRIMARY, longest=plan.LONGEST_WAIT_FOR_PRIMARY
+            )
+            return
+        self._fail(error)
+        if reason in _FILE_FAULTS or reason == "InternalError" or isinstance(error, Corrupt):
+            state.pauses[name.text] = pause.longer(now, first=5.0)
+            state.errors[name.text] = str(error)
+            return
+        state.store = state.store.longer(now)
+        if reason in _CREDENTIALS:
+            self._repository = None  # Credentials and keys are files that a rotation replaces, so read them again.
+
+    def _fail(self, error: MatriarchError) -> None:
+        text = str(error)
+        if text != self._error:
+            log.warning("%s", text)
+        self._error, self._reason = text, str(getattr(error, "reason", ""))
+        self._failing_since = self._failing_since or time.time()
+
+    async def _in_thread(self, call: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._threads, call)
+
+
+def _up_to(name: WalName, data: bytes | bytearray, lsn: int) -> tuple[WalName, bytes]:
+    """Return the `.partial` name and content of a segment whose timeline ended at `lsn`. The rest is zeroed."""
+    return WalName(f"{name}.partial", "partial"), bytes(data[: lsn - name.start]).ljust(len(data), b"\0")

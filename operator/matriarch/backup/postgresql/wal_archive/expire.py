@@ -1,0 +1,168 @@
+"""Expire archived WAL: inspect the archive, and carry out one step that decide.backup.wal_retention chooses.
+
+Each run inspects the archive and then marks WAL, waits, or deletes what an earlier run marked. The mark is the only
+persistent state. Every step is repeatable, and the next run can continue after a kill at any point.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from datetime import timedelta
+
+from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, read_listing
+from matriarch.decide.backup.chain import restorable_backups
+from matriarch.decide.backup.wal_retention import (
+    Archive,
+    ExpiryAction,
+    Mark,
+    PhysicalFact,
+    Step,
+    WalFact,
+    WalPlan,
+    next_step,
+    plan_wal,
+)
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_start
+from matriarch.repository import catalog, integrity, lineage, manifest_reader, names, ownership, sharing
+from matriarch.repository.catalog import Catalog
+from matriarch.repository.crypto.format import canonical
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import ExpectedStore
+from matriarch.repository.stores.base import Store
+
+MARK = "expire/wal.json"
+AT_ONCE = 20_000  # Maximum number of files deleted in one run.
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveSnapshot:
+    archive: Archive
+    plan: WalPlan
+    mark: Mark | None
+    listing: Listing
+    known: Catalog
+
+    @property
+    def turn(self) -> ExpiryAction:
+        return next_step(self.plan, self.mark, self.archive)
+
+    def size(self, texts: Iterable[str]) -> int:
+        """Return the stored size in bytes of the named files."""
+        wanted = set(texts)
+        return sum(s.size for s in self.listing.files if s.name.text in wanted)
+
+
+def facts(
+    store: Store, known: Catalog, keys: Iterable[Kek], *, accept_suspect: bool = False
+) -> tuple[PhysicalFact, ...]:
+    """Return the facts about each physical backup. An invalid start LSN in a manifest becomes 0.
+
+    With `accept_suspect`, a backup with bad pages still counts as good.
+    """
+    keys = tuple(keys)
+    found = [
+        _fact(store, m, keys, accept_suspect=accept_suspect) for m in known.manifests if m.body.physical is not None
+    ]
+    parents = lineage.parents(known)
+    good = restorable_backups({f.id: f.good for f in found}, {f.id: parents[f.id] for f in found})
+    return tuple(replace(f, good=f.id in good) for f in found)
+
+
+def _fact(store: Store, manifest: Manifest, keys: tuple[Kek, ...], *, accept_suspect: bool) -> PhysicalFact:
+    body = manifest.body
+    assert body.physical is not None
+    try:
+        start = parse_lsn(body.physical.start_lsn)
+    except ValueError:
+        start = 0
+    ours = manifest_reader.is_authentic(store, manifest, keys)
+    return PhysicalFact(
+        id=body.id,
+        timeline=body.physical.timeline,
+        start=start,
+        finished=names.parse_timestamp(body.finished),
+        good=ours is True and (accept_suspect or not body.suspect) and catalog.is_complete(store, manifest),
+        authentic=ours is not False,
+        segment_size=body.physical.wal_segment_size,
+    )
+
+
+def plan_expiry(
+    store: Store,
+    keys: Iterable[Kek],
+    window: timedelta | None,
+    *,
+    expected: ExpectedStore | None = None,
+    elsewhere: Iterable[int] = (),
+    uid: str = "",
+) -> ArchiveSnapshot:
+    """Inspect the store and plan the expiry, without changing anything.
+
+    `expected` is what the store should contain. `elsewhere` holds the start LSNs of backups in other stores. `uid` is
+    the UID of the cluster, or empty for a manual run. Raises MatriarchError if the store is unavailable or is not a
+    cluster's prefix.
+    """
+    store.check()
+    ownership.require_cluster(store)
+    listing = read_listing(store)
+    # List markers before manifests, so that a backup that completes in between appears in both and never in neither.
+    now = store.now()
+    running = tuple(
+        e.key.removeprefix("running/").removesuffix(".json")
+        for e in store.list("running")
+        if now - e.modified <= catalog.STALE_AFTER
+    )
+    known = catalog.read_catalog(store)
+    done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
+    lost = integrity.find_losses(store, known, expected, listing.segment_names) if expected is not None else ()
+    archive = Archive(
+        now=now,
+        backups=facts(store, known, keys),
+        files=tuple(_wal_fact(s) for s in listing.files),
+        running=tuple(r for r in running if r not in done),
+        broken=tuple(b.key for b in known.broken),
+        elsewhere=tuple(elsewhere),
+        lost=lost,
+        shared=sharing.shared(store, uid, now),
+        remembered=expected.wal if expected is not None else None,
+    )
+    return ArchiveSnapshot(archive, plan_wal(archive, window), _read_mark(store), listing, known)
+
+
+def _wal_fact(stored: ArchivedFile) -> WalFact:
+    name = stored.name
+    end = None if name.kind == "history" else segment_start(name.text) + SEGMENT_SIZE
+    return WalFact(name.timeline, end, name.text, stored.modified)
+
+
+def _read_mark(store: Store) -> Mark | None:
+    """Return the expiry mark, or None. An unreadable mark gets LSN 0, so it is rewritten and the wait restarts."""
+    entry = next((e for e in store.list("expire") if e.key == MARK), None)
+    raw = store.get(MARK)
+    if entry is None or raw is None:
+        return None
+    try:
+        return Mark(parse_lsn(str(json.loads(raw)["before"])), entry.modified)
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return Mark(0, entry.modified)
+
+
+def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
+    """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
+    turn = snapshot.turn
+    if turn.step is Step.UNMARK:
+        store.delete(MARK)
+    elif turn.step is Step.MARK:
+        store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
+    elif turn.step is Step.DELETE:
+        turn = replace(turn, gone=turn.gone[:AT_ONCE])
+        where: dict[str, list[str]] = {}
+        for stored in snapshot.listing.files:
+            where.setdefault(stored.name.text, []).append(stored.key)
+        for text in turn.gone:
+            for key in where[text]:
+                store.delete(key)
+    return turn

@@ -1,0 +1,174 @@
+"""Fetch WAL for a recovery, and prefetch the segments that follow.
+
+A file is complete, verified and synced in the spool directory before PostgreSQL's restore_command learns of it. That
+command then moves it into place. The spool is outside pg_wal, so that pg_rewind and PostgreSQL never see a partial
+file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import secrets
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal, TypeVar
+
+from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.postgres.lsn import SEGMENT_SIZE
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+PATIENCE = 300.0  # Seconds of store outage after which the recovery is stopped.
+
+
+@dataclass(frozen=True, slots=True)
+class FetchResult:
+    """The reply to a fetch request.
+
+    `missing` is returned only if the store confirmed it. `reason` is set for a `no` that a retry would not change.
+    """
+
+    word: Literal["ok", "missing", "no"]
+    text: str
+    reason: str = ""
+
+
+class Fetcher:
+    """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes.
+
+    `open_vault` is called in a thread at the first request. `own_system` is called at every request, and raises if the
+    archive no longer belongs to the local data directory.
+    """
+
+    def __init__(
+        self,
+        open_repository: Callable[[], WalRepository],
+        own_system: Callable[[], object],
+        spool: Path,
+        *,
+        prefetch: int,
+        parallel: int = 4,
+        patience: float = PATIENCE,
+    ) -> None:
+        self._open_repository, self._own_system, self._spool = open_repository, own_system, spool
+        self._ahead = max(0, prefetch // SEGMENT_SIZE)
+        self._patience = patience
+        self._repository: WalRepository | None = None
+        self._under_way: dict[str, asyncio.Task[bool]] = {}
+        self._slots = asyncio.Semaphore(parallel)
+        self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="fetch")
+        self._ready = False
+
+    async def fetch(self, text: str) -> FetchResult:
+        name = parse(text)
+        if name is None:
+            return FetchResult("no", f"{text} is not a valid WAL archive file name")
+        end, pause = time.monotonic() + self._patience, 0.5
+        while True:
+            try:
+                found = await self._get(name)
+            except Unavailable as error:
+                log.warning("%s: %s", name, error)
+                if time.monotonic() + pause > end:
+                    return FetchResult("no", str(error))
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, 10.0)
+                continue
+            except (Refused, Corrupt) as error:
+                log.error("%s: %s", name, error)
+                return FetchResult("no", str(error), error.reason)
+            if not found:
+                return FetchResult("missing", f"{name} is not in the archive")
+            if name.kind == "segment":
+                await self._look_ahead(name)
+            return FetchResult("ok", str(self._spool / name.text))
+
+    async def _get(self, name: WalName) -> bool:
+        await self._prepare()
+        await self._in_thread(self._own_system)
+        if (self._spool / name.text).exists() and name.text not in self._under_way:
+            return True
+        return await asyncio.shield(self._begin(name))
+
+    def _begin(self, name: WalName) -> asyncio.Task[bool]:
+        task = self._under_way.get(name.text)
+        if task is None:
+            task = asyncio.create_task(self._download(name))
+            self._under_way[name.text] = task
+            task.add_done_callback(lambda done: self._ended(name, done))
+        return task
+
+    def _ended(self, name: WalName, done: asyncio.Task[bool]) -> None:
+        self._under_way.pop(name.text, None)
+        if not done.cancelled() and (error := done.exception()) is not None:
+            # A waiting request gets the error too. A failed prefetch is retried on request.
+            log.info("%s: %s", name, error)
+
+    async def _download(self, name: WalName) -> bool:
+        async with self._slots:
+            return await self._in_thread(lambda: self._place(name))
+
+    def _place(self, name: WalName) -> bool:
+        assert self._repository is not None
+        data = self._repository.get(name)
+        if data is None:
+            return False
+        part = self._spool / f".{name.text}.{secrets.token_hex(4)}"
+        try:
+            with part.open("xb") as file:
+                # A segment that was switched on a timeout is almost all zeros.
+                written = data.rstrip(b"\0") if hasattr(os, "posix_fallocate") else data
+                if len(written) < len(data):
+                    # Avoid a sparse file. PostgreSQL recycles it for new WAL, and must not hit a full disk then.
+                    os.posix_fallocate(file.fileno(), 0, len(data))
+                file.write(written)
+                file.flush()
+                os.fsync(file.fileno())
+            part.chmod(0o600)
+            part.replace(self._spool / name.text)
+        except OSError as error:
+            part.unlink(missing_ok=True)
+            raise Unavailable(f"{name} cannot be written to {self._spool}: {error.strerror}") from None
+        return True
+
+    async def _look_ahead(self, name: WalName) -> None:
+        """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""
+        wanted = following(name, self._ahead)
+        keep = {n.text for n in (name, *wanted)}
+        for file in await self._in_thread(lambda: sorted(self._spool.iterdir())):
+            if file.name not in keep and not file.name.startswith("."):
+                with contextlib.suppress(OSError):
+                    file.unlink()
+        for following_one in wanted:
+            if following_one.text not in self._under_way and not (self._spool / following_one.text).exists():
+                self._begin(following_one)
+
+    async def _prepare(self) -> None:
+        if not self._ready:
+            await self._in_thread(lambda: _empty(self._spool))
+            self._ready = True
+        if self._repository is None:
+            self._repository = await self._in_thread(self._open_repository)
+
+    async def _in_thread(self, call: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._threads, call)
+
+
+def _empty(folder: Path) -> None:
+    """Create or empty the spool. Files from an earlier process may have changed since they were verified."""
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for file in folder.iterdir():
+            file.unlink()
+    except OSError as error:
+        raise Unavailable(f"the spool directory {folder} cannot be used: {error.strerror}") from None

@@ -1,0 +1,229 @@
+"""Fetch WAL from another site's archive for a standby that follows it continuously.
+
+Unlike a recovery, such a standby never reaches the end. Any file that cannot be delivered now is reported as `missing`,
+and PostgreSQL tries its other sources and asks again. It asks every 5 s, but the store is queried less often. Whatever
+blocks progress is recorded for the agent.
+
+PostgreSQL finds a new timeline by requesting consecutive history files until one is missing. Our timeline numbers have
+gaps, because an election can claim a number and never use it. Those numbers get a tombstone history file, as they do in
+pg_wal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Literal
+
+from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.plan import Backoff
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, FollowerReport
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.decide.replica_cluster.archive_follower import is_in_history
+from matriarch.postgres.lsn import segment_name
+from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_history
+
+log = logging.getLogger(__name__)
+
+ANSWER = 15.0  # Seconds to answer a request. PostgreSQL is blocked meanwhile. The download continues afterwards.
+LINE_EVERY = 10.0  # Seconds between checks for new timelines.
+FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # Seconds between requests to the store for a missing segment.
+GAP_AFTER = 60.0  # Seconds before a missing segment counts as a gap. Uploads can finish a few seconds out of order.
+
+
+class ArchiveFollower(Fetcher):
+    """A Fetcher for a standby. `own_system` must also return the local system identifier."""
+
+    def __init__(
+        self,
+        open_repository: Callable[[], WalRepository],
+        own_system: Callable[[], int],
+        spool: Path,
+        *,
+        prefetch: int,
+        parallel: int = 4,
+    ) -> None:
+        super().__init__(open_repository, own_system, spool, prefetch=prefetch, parallel=parallel)
+        self._system = own_system
+        self.closed = False
+        """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
+        self._timeline, self._line = 0, tuple[Switch, ...]()
+        self._looked = -LINE_EVERY
+        self._line_of: float | None = None  # When the timeline history was last read from the store.
+        self._looking = asyncio.Lock()
+        self._given = ""
+        self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
+        self._at_end: float | None = None
+        self._gap = ""
+        # The latest error of each kind, and when the failures began.
+        self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}
+        self._last = ""  # The segment that was delivered from its partial file.
+
+    async def fetch(self, text: str) -> FetchResult:
+        name = parse(text)
+        if name is None:
+            return FetchResult("no", f"{text} is not a valid WAL archive file name")
+        found = False
+        try:
+            async with asyncio.timeout(ANSWER):
+                found = not self.closed and await self._offer(name)
+        except TimeoutError:
+            log.info("%s is still being fetched", name)
+        except MatriarchError as error:
+            self._fail("file", error)
+        if self.closed or not found:
+            return FetchResult("missing", f"{name} is not currently in the source's archive")
+        return FetchResult("ok", str(self._spool / name.text))
+
+    async def report(self) -> FollowerReport:
+        """Return the follower's status, first refreshing the timeline history if it is stale."""
+        with contextlib.suppress(MatriarchError):
+            await self._know_line()
+        now = time.monotonic()
+        errors = [error for error, _ in self._errors.values()]
+        refusals = [error for error in errors if not isinstance(error, Unavailable)]
+        error = next(iter(refusals or errors), None)
+        return FollowerReport(
+            store=self._repository.address if self._repository is not None else "",
+            timeline=self._timeline,
+            line=tuple((s.timeline, s.parent, s.lsn) for s in self._line),
+            given=self._given,
+            ended=None if self._at_end is None else now - self._at_end,
+            failing=None if error is None else now - min(since for _, since in self._errors.values()),
+            gap=self._gap,
+            looked=None if self._line_of is None else now - self._line_of,
+            error=str(error or ""),
+            reason=str(getattr(error, "reason", "")),
+            refused=bool(refusals),
+        )
+
+    async def _offer(self, name: WalName) -> bool:
+        await self._know_line()
+        if name.kind == "history":
+            return await self._history(name)
+        if name.kind != "segment":
+            return await self._get(name)
+        if not is_in_history(name.timeline, name.end, self._timeline, self._line):
+            self._errors.pop("file", None)  # The error concerns a file that is no longer needed.
+            return False
+        now = time.monotonic()
+        absent = self._absent if self._absent is not None and self._absent[0] == name.text else None
+        if absent is not None and now < absent[2].until:
+            return False
+        if await self._get(name):
+            self._absent, self._at_end, self._gap, self._given = None, None, "", name.text
+            self._errors.pop("file", None)
+            await self._look_ahead(name)
+            return True
+        if self._last != name.text and await self._beginning(name):
+            self._last = self._given = name.text
+            return True
+        if not await self._still_carries(name):
+            return False
+        since, pause = (absent[1], absent[2]) if absent is not None else (now, Backoff())
+        self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=LONGEST_PAUSE))
+        self._at_end = time.monotonic()
+        self._errors.pop("file", None)
+        return False
+
+    async def _history(self, name: WalName) -> bool:
+        if name.timeline > self._timeline:
+            return False
+        if await self._get(name):
+            return True
+        if name.timeline == self._timeline:
+            return False
+        await self._in_thread(lambda: (self._spool / name.text).write_text(TOMBSTONE))
+        return True
+
+    async def _beginning(self, name: WalName) -> bool:
+        """Deliver the partial segment that the source stored when it was demoted. Return whether it was delivered.
+
+        It is delivered only once, because PostgreSQL keeps it in pg_wal and looks there next.
+        """
+        repository = self._repository
+        assert repository is not None
+        data = await self._in_thread(lambda: repository.get(WalName(f"{name.text}.partial", "partial")))
+        if data is None:
+            return False
+        if not await self._still_carries(name):  # A promotion also stores one, after the new timeline's history.
+            return False
+        await self._in_thread(lambda: (self._spool / name.text).write_bytes(data))
+        return True
+
+    async def _still_carries(self, name: WalName) -> bool:
+        """Re-read the timeline history and return whether the segment is still on it.
+
+        A new timeline may be the reason why the segment is missing.
+        """
+        self._looked = -LINE_EVERY
+        await self._know_line()
+        return is_in_history(name.timeline, name.end, self._timeline, self._line)
+
+    async def _know_line(self) -> None:
+        async with self._looking:
+            if time.monotonic() - self._looked < LINE_EVERY:
+                return
+            began = self._looked = time.monotonic()
+            try:
+                await self._prepare()
+                await self._in_thread(self._look)
+            except MatriarchError as error:
+                self._fail("line", error)
+                raise
+            self._line_of = began
+            self._errors.pop("line", None)
+
+    def _look(self) -> None:
+        repository = self._repository
+        assert repository is not None
+        if not self._timeline:
+            self._check_owner(repository)
+        at = self._timeline
+        while (found := repository.timeline_after(at)) is not None:
+            at = found
+            history = repository.get(WalName(history_file(found), "history"))
+            if history is not None:
+                self._timeline, self._line = found, parse_history(found, history.decode())
+            elif not self._timeline:
+                self._timeline = found
+        absent = self._absent
+        if absent is not None and time.monotonic() - absent[1] > GAP_AFTER:
+            name = parse(absent[0])
+            assert name is not None
+            self._gap = name.text if self._goes_on_after(repository, name) else ""
+
+    def _goes_on_after(self, repository: WalRepository, segment: WalName) -> bool:
+        """Return whether the archive has WAL after this segment, on its timeline or a later one."""
+        later = (s.timeline for s in self._line if s.timeline > segment.timeline)
+        names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
+        return any(repository.goes_on_after(WalName(name, "segment")) for name in names)
+
+    def _check_owner(self, repository: WalRepository) -> None:
+        here, there = str(self._system()), repository.owner()
+        if there is None:
+            raise Refused(
+                f"{repository.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
+            )
+        if there != here:
+            raise Refused(
+                f"{repository.address} belongs to database system {there}, but this cluster is a copy of {here}: "
+                "correct replica.source.archive",
+                reason=ArchiveReason.OTHER_SYSTEM,
+            )
+
+    def _fail(self, what: Literal["line", "file"], error: MatriarchError) -> None:
+        before, since = self._errors.get(what, (None, time.monotonic()))
+        if before is not None and isinstance(before, Unavailable) != isinstance(error, Unavailable):
+            since = time.monotonic()  # Time an outage from its own start, because its length decides when to give up.
+        if str(error) != str(before):
+            log.warning("%s", error)
+        self._errors[what] = (error, since)
+        if not isinstance(error, Unavailable):
+            self._repository = None  # Credentials and keys are files that a rotation replaces, so read them again.

@@ -1,0 +1,93 @@
+"""Decide which files the archiver uploads next. Pure.
+
+PostgreSQL archives one file at a time and waits for each. The archiver works ahead, so that a file is already stored
+when PostgreSQL asks for it. There are four rules:
+
+- History files come first, and the segments of a later timeline wait for that timeline's history.
+- A refused file does not block the others. They are stored, and PostgreSQL, which asks in order, sees the refusal.
+- After a store failure, the archiver backs off for a growing interval, and then tries with a single file.
+- At most `parallel` files are in memory at any time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+
+from matriarch.backup.postgresql.wal_archive.names import WalName
+
+FIRST_PAUSE = 0.5
+LONGEST_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
+WAIT_FOR_PRIMARY = 1.0
+LONGEST_WAIT_FOR_PRIMARY = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class Backoff:
+    """The number of consecutive `failures`, and the monotonic time in seconds `until` which nothing is retried."""
+
+    failures: int = 0
+    until: float = 0.0
+
+    def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = LONGEST_PAUSE) -> Backoff:
+        return Backoff(self.failures + 1, now + min(first * 2 ** min(self.failures, 16), longest))
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiverState:
+    """The inputs of the decision.
+
+    `ready` holds the files that PostgreSQL has marked for archiving, `stored` those of them that are in the store, and
+    `histories` the timelines whose history is stored.
+    """
+
+    ready: tuple[WalName, ...]
+    stored: Collection[str] = ()
+    running: Collection[str] = ()
+    histories: Collection[int] = ()
+    pauses: Mapping[str, Backoff] = field(default_factory=dict)
+    store: Backoff = field(default_factory=Backoff)
+
+
+def next_files(seen: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
+    """Return the files to start now, in order."""
+    if now < seen.store.until:
+        return ()
+    free = (1 if seen.store.failures else parallel) - len(seen.running)
+    if free <= 0:
+        return ()
+    open_files = [n for n in sorted(seen.ready, key=lambda n: n.order) if n.text not in seen.stored]
+    due = [n for n in open_files if n.text not in seen.running and not _paused(seen, n, now)]
+    histories = [n for n in due if n.kind == "history"]
+    if histories:
+        return tuple(histories[:free])
+    # Keep this cheap. A backlog may have 100,000 files, and this runs after each of them.
+    history = min((n.timeline for n in open_files if n.kind == "history"), default=None)
+    return tuple(islice((n for n in due if not _waits(seen, history, n)), free))
+
+
+def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
+    """Return the timelines whose history must be stored first, although PostgreSQL has not marked it as ready.
+
+    PostgreSQL archives a history only once, when the timeline begins. An archive that was enabled later would never get
+    it.
+    """
+    asked = {n.timeline for n in seen.ready if n.kind == "history"}
+    later = {n.timeline for n in seen.ready if n.kind != "history" and n.timeline > 1 and n.text not in seen.stored}
+    return tuple(sorted(later - asked - set(seen.histories)))
+
+
+def _waits(seen: ArchiverState, history: int | None, name: WalName) -> bool:
+    """Return whether a file must wait for a pending or refused history, of its own timeline or an earlier one.
+
+    `history` is the first timeline whose history is not stored yet.
+    """
+    if name.timeline > 1 and name.timeline not in seen.histories:
+        return True
+    return history is not None and history <= name.timeline
+
+
+def _paused(seen: ArchiverState, name: WalName, now: float) -> bool:
+    pause = seen.pauses.get(name.text)
+    return pause is not None and now < pause.until

@@ -1,0 +1,155 @@
+"""Gather what a store's physical backups and WAL archive can restore, for decide.restore.recovery_window.
+
+Only the history files of the archive are read. A segment counts as present if it is listed, unless the caller has read
+it and found it damaged.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
+
+from matriarch.backup.postgresql.verify import system_of
+from matriarch.backup.postgresql.wal_archive import expire
+from matriarch.backup.postgresql.wal_archive.listing import histories, read_listing
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.base_choice import can_replace, choose, choose_accepting
+from matriarch.decide.restore.pitr import Archive, Route, Target, Written, route
+from matriarch.decide.restore.recovery_window import BaseBackup, RecoveryWindow, Segment, recovery
+from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
+from matriarch.postgres.timeline import history_file
+from matriarch.repository import catalog, failed_checks, names
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import Body
+from matriarch.repository.stores.base import Store
+
+
+@dataclass(frozen=True, slots=True)
+class Restorable:
+    """A store's recovery window.
+
+    `good` holds the IDs of the backups that are complete, have no bad pages, and failed neither authentication
+    nor a recorded check.
+    """
+
+    recovery: RecoveryWindow
+    good: frozenset[str]
+    segments: int
+    strange: tuple[str, ...]
+
+
+def base_of(body: Body) -> BaseBackup:
+    """Convert the manifest body of a physical backup to the form that the decision functions use."""
+    assert body.physical is not None
+    return BaseBackup(
+        id=body.id,
+        timeline=body.physical.timeline,
+        stop=parse_lsn(body.physical.stop_lsn),
+        finished=names.parse_timestamp(body.finished),
+    )
+
+
+def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None) -> Archive:
+    """Read the archive's listing and histories.
+
+    `system` is the expected system identifier. If it is None, the prefix's owner marker or its backups supply it.
+    """
+    listing = read_listing(store)
+    unread: dict[int, Refused | Corrupt] | None = None
+    with contextlib.suppress(Corrupt):
+        lines, unread = histories(store, listing, keys, system)
+    if system is None and (unread is None or unread):
+        # One corrupt digit in the owner marker makes every history look foreign, so consult the backups too.
+        named, _ = system_of(store, catalog.read_catalog(store))
+        lines, unread = histories(store, listing, keys, named or 0)
+    why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
+    return Archive(histories=lines, segments=listing.segments, unread=why)
+
+
+def _unread(timeline: int, error: Refused | Corrupt) -> str:
+    return (
+        f"{history_file(timeline)} is needed to follow the WAL, but cannot be read: {error} Without a "
+        "recovery target, you can still restore to the end of the backup."
+    )
+
+
+def require_route(
+    archive: Archive, body: Body, target: Target, written: Written | None = None, *, torn: bool = False
+) -> Route:
+    """Return the WAL route from a physical backup to `target`. Raises Refused if the archive does not reach it."""
+    found = route(base_of(body), archive, target, written, torn=torn)
+    if isinstance(found, Verdict):
+        raise Refused(found.message, reason=found.reason)
+    return found
+
+
+def choose_backup(
+    store: Store, keys: tuple[Kek, ...], target: Target, archive: Archive, *, accept_suspect: bool = False
+) -> tuple[Manifest, str]:
+    """Return the good backup to use for `target`, and a note for the user about that choice. Raises Refused.
+
+    With `accept_suspect`, a backup with bad pages may be chosen if no good backup is known to reach the target.
+    A backup that failed a check is replaced by an earlier one only if WAL supplies all the writes in between.
+    """
+    known = catalog.read_catalog(store)
+    good = {f.id for f in expire.facts(store, known, keys) if f.good}
+    found = {m.body.id: m for m in known.manifests if m.body.physical is not None}
+    bases = {of: replace(base_of(m.body), next_xid=m.next_xid) for of, m in found.items()}
+    suspect = set()
+    if accept_suspect:
+        suspect = {f.id for f in expire.facts(store, known, keys, accept_suspect=True) if f.good} - good
+    choice = choose_accepting((bases[of] for of in good), (bases[of] for of in suspect), target, archive)
+    if choice is not None:
+        manifest, failures = found[choice.made.id], failed_checks.read_failures(store, known)
+        if (failure := failures.get(choice.made.id)) is not None:
+            earlier = choose((bases[of] for of in good - failures.keys()), target, archive)
+            if earlier is not None and can_replace(earlier.made, choice.made, target, archive):
+                other = found[earlier.made.id]
+                return other, f"{manifest.body.name} {failure}, so the restore starts from {other.body.name}."
+            failed_checks.check_before_restore(store, manifest, is_latest=True)
+        return manifest, choice.says(manifest.body.name, target)
+    if not found:
+        raise Refused("The store has no complete physical backup.", reason=Reason.BACKUP_NOT_FOUND)
+    first = min(base.finished for base in bases.values())
+    raise Refused(
+        f"No good physical backup ended before {target.value or 'now'}; the first one ended at "
+        f"{first:%Y-%m-%dT%H:%M:%SZ}.",
+        reason=Reason.TARGET_TOO_EARLY if found.keys() & good else Reason.BACKUP_NOT_FOUND,
+    )
+
+
+def restorable(
+    store: Store,
+    keys: Iterable[Kek],
+    *,
+    damaged: Collection[str] = frozenset(),
+    spoilt: Collection[str] = frozenset(),
+    system: int | None = None,
+) -> Restorable:
+    """Compute the store's recovery window, without changing anything.
+
+    `damaged` holds the keys of archived files, and `spoilt` the IDs of backups, that failed verification. For `system`,
+    see `histories`. Raises Unavailable, or Refused or Corrupt for a fault of the store itself. A faulty file counts as
+    a gap.
+    """
+    keys = tuple(keys)
+    listing = read_listing(store)
+    known = catalog.read_catalog(store)
+    spoilt = {*spoilt, *failed_checks.read_failures(store, known)}
+    good = frozenset(f.id for f in expire.facts(store, known, keys) if f.good and f.id not in spoilt)
+    bases = [base_of(m.body) for m in known.manifests if m.body.physical is not None]
+    segments = [
+        Segment(timeline=timeline, start=number * SEGMENT_SIZE, stored=stored)
+        for (timeline, number), stored in listing.segments.items()
+    ]
+    useless = {(s.name.timeline, s.name.start // SEGMENT_SIZE) for s in listing.segment_files if s.key in damaged}
+    sound = replace(listing, files=tuple(s for s in listing.files if s.key not in damaged))
+    lines, unread = histories(store, sound, keys, system)
+    why = {s.name.timeline: "it is damaged" for s in listing.files if s.name.kind == "history" and s.key in damaged}
+    why |= {timeline: str(error) for timeline, error in unread.items()}
+    recoverable = recovery(bases, segments, lines, why, useless)
+    return Restorable(recoverable, good, len(segments), listing.strange)

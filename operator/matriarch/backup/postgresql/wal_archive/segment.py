@@ -1,0 +1,82 @@
+"""Check that a WAL file matches its name, before it is archived and after it is fetched. Pure.
+
+Otherwise a segment that is truncated, empty, recycled or from another server would be noticed only during a restore,
+when it is too late. The check reads PostgreSQL's XLogLongPageHeaderData.
+"""
+
+from __future__ import annotations
+
+import struct
+
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
+from matriarch.common.errors import Refused
+from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
+from matriarch.postgres.timeline import parse_history
+from matriarch.postgres.version import MAJOR_VERSIONS
+
+_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS)
+TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
+
+# magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
+_HEADER = struct.Struct("=HHIQI4xQII")
+_LONG = 0x0002
+_SHORT_HEADER = 24  # Bytes of XLogPageHeaderData.
+_LEAST_RECORD = 24  # Bytes of XLogRecord.
+
+
+def check(name: WalName, data: bytes | bytearray, system: int) -> None:
+    """Raise Refused (BadSegment) for the first fault found. `system` is the cluster's system identifier."""
+    if name.holds_wal:
+        _check_wal(name, data, system)
+    elif name.kind == "history":
+        _check_history(name, data)
+    elif name.kind == "record":
+        if len(data) > TEXT_LIMIT:
+            raise _bad(name, "it is too large")
+    elif len(data) > TEXT_LIMIT or not data.startswith(b"START WAL LOCATION: "):
+        raise _bad(name, "it is not a backup history file")
+
+
+def zero_after_record(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
+    """Return the segment with everything after the record at `lsn` zeroed, because that part differs by member.
+
+    Raises Refused (BadSegment) if no record begins at `lsn`.
+    """
+    at = lsn - name.start
+    length = struct.unpack_from("=I", data, at)[0] if 0 < at <= SEGMENT_SIZE - 4 else 0
+    end = at + length
+    if end // PAGE_SIZE > at // PAGE_SIZE:
+        end += _SHORT_HEADER
+    if not _LEAST_RECORD <= length <= PAGE_SIZE or end > SEGMENT_SIZE:
+        raise _bad(name, f"no shutdown record begins at {format_lsn(lsn)}")
+    return bytes(data[:end]).ljust(SEGMENT_SIZE, b"\0")
+
+
+def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:
+    if len(data) != SEGMENT_SIZE:
+        raise _bad(name, f"it has {len(data)} bytes instead of {SEGMENT_SIZE}")
+    magic, info, timeline, address, _, found, segment_size, page_size = _HEADER.unpack_from(data)
+    if magic not in _MAGICS or not info & _LONG:
+        raise _bad(name, f"it does not begin with a known WAL header (magic {magic:#06x}, info {info:#06x})")
+    if found != system:
+        raise _bad(name, f"it was written by database system {found}, but this is system {system}")
+    if address != name.start:
+        raise _bad(name, f"it begins at {format_lsn(address)}, so it is a different or recycled segment")
+    # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
+    if not 1 <= timeline <= name.timeline:
+        raise _bad(name, f"its first page belongs to timeline {timeline}")
+    if (segment_size, page_size) != (SEGMENT_SIZE, PAGE_SIZE):
+        raise _bad(name, f"its segment size is {segment_size} bytes and its page size is {page_size}")
+
+
+def _check_history(name: WalName, data: bytes | bytearray) -> None:
+    try:
+        if len(data) > TEXT_LIMIT or not parse_history(name.timeline, data.decode()):
+            raise _bad(name, "it names no parent timeline")
+    except ValueError as error:
+        raise _bad(name, f"it cannot be read ({error})") from None
+
+
+def _bad(name: WalName, why: str) -> Refused:
+    return Refused(f"The content of {name} does not match its name: {why}.", reason=ArchiveReason.BAD_SEGMENT)

@@ -1,0 +1,82 @@
+"""The Unix socket through which PostgreSQL's archive and restore commands and the agent reach the archiver.
+
+Each request and each reply is one line:
+
+    push <name> <device> <inode>    ok <name> | no <message>
+    fetch <name>                    ok <name> <path> | missing <message> | no <message>
+                                    `no` ends with (<reason>) if a retry cannot help.
+    last <segment> <lsn>            ok <segment> | no <message>
+                                    The cluster has shut down for good, with its last record at <lsn>.
+    record <packed JSON>            ok | no <message>
+    status leads|follows            An ArchiverReport as JSON. The argument sets this member's role.
+    status                          The same, without changing the role.
+    trail                           A FollowerReport as JSON, from a follower of another site's archive.
+    trail open|closed               The same. `closed` stops the delivery of WAL.
+
+Only processes in this Pod that run as PostgreSQL's user can reach the socket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+from pathlib import Path
+
+from matriarch.backup.postgresql.wal_archive.archiver import Archiver
+from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
+from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
+from matriarch.common.jsonclass import encode
+
+log = logging.getLogger(__name__)
+
+_LINE = 1 << 16
+
+
+async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyncio.Server:
+    """Start listening, and replace any socket that an earlier process left behind."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    fresh = path.with_name(f".{path.name}.{os.getpid()}")
+    fresh.unlink(missing_ok=True)
+
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError), contextlib.closing(writer):
+            line = (await reader.readline()).decode("ascii", "replace").strip()
+            answer = " ".join((await _answer(line, archiver, fetcher)).split("\n"))
+            whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
+            writer.write((answer.encode() if whole else answer.encode()[:4000]) + b"\n")
+            await writer.drain()
+
+    server = await asyncio.start_unix_server(handle, str(fresh), limit=_LINE, backlog=32)
+    fresh.chmod(0o600)
+    fresh.replace(path)  # Rename last, so that this socket is never visible before it listens.
+    return server
+
+
+async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str:
+    match line.split():
+        case ["push", name, device, inode] if archiver is not None and device.isdecimal() and inode.isdecimal():
+            result = await archiver.push(name, int(device), int(inode))
+            return f"ok {name}" if result.word == "ok" else f"no {result.why}"
+        case ["last", name, lsn] if archiver is not None and lsn.isdecimal():
+            result = await archiver.store_last(name, int(lsn))
+            return f"ok {name}" if result.word == "ok" else f"no {result.why}"
+        case ["record", packed] if archiver is not None:
+            result = await archiver.store_record(packed)
+            return f"{result.word} {result.why}"
+        case ["fetch", name]:
+            found = await fetcher.fetch(name)
+            if found.reason:
+                return f"no {name}: {found.text} ({found.reason})"
+            return f"ok {name} {found.text}" if found.word == "ok" else f"{found.word} {found.text}"
+        case ["status", *role] if archiver is not None:
+            if role:
+                archiver.leads = role == ["leads"]
+            return json.dumps(encode(archiver.report()))
+        case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
+            if word:
+                fetcher.closed = word == ["closed"]
+            return json.dumps(encode(await fetcher.report()))
+    return "no this archiver does not do that"

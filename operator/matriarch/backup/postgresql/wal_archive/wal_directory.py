@@ -1,0 +1,152 @@
+"""Read a data directory for the archiver: the ready files, their content and the system identifier.
+
+All calls block.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import threading
+from dataclasses import dataclass
+from io import FileIO
+from pathlib import Path
+
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
+from matriarch.common.errors import Corrupt, Unavailable
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.timeline import Switch, history_file, history_number, parse_history
+
+_READY = ".ready"
+
+
+@dataclass(frozen=True, slots=True)
+class FileId:
+    """The identity of a file. It changes when a segment is recycled or rewritten."""
+
+    device: int
+    inode: int
+    size: int
+    changed_ns: int
+
+
+class WalDirectory:
+    """The pg_wal of a data directory. `pgdata` may still be empty."""
+
+    def __init__(self, pgdata: Path) -> None:
+        self._pgdata = pgdata
+        self._wal = pgdata / "pg_wal"
+        self._buffers = threading.local()
+        self._own = 0
+        self._lock = threading.Lock()
+
+    def system_identifier(self) -> int:
+        """Read the system identifier, the first field of pg_control. Raises Unavailable if there is no data yet."""
+        try:
+            with (self._pgdata / "global" / "pg_control").open("rb") as file:
+                raw = file.read(8)
+        except OSError as error:
+            raise Unavailable(f"the data directory cannot be read yet ({error.strerror})") from None
+        if len(raw) != 8 or not any(raw):
+            raise Corrupt(f"{self._pgdata}/global/pg_control is truncated")
+        return int(struct.unpack("=Q", raw)[0])
+
+    def own_system(self) -> int:
+        """Return the system identifier, and check that it has not changed since the first call.
+
+        Raises Unavailable while there is no data. Once a clone or Restore has brought another database system, it keeps
+        raising Unavailable (OtherSystem), because that system's WAL belongs under another prefix.
+        """
+        found = self.system_identifier()
+        with self._lock:
+            self._own = self._own or found
+            if found != self._own:
+                raise Unavailable(
+                    f"the data directory now holds database system {found} instead of {self._own}",
+                    reason=ArchiveReason.OTHER_SYSTEM,
+                )
+        return found
+
+    def ready(self) -> dict[WalName, float]:
+        """Return the files that are ready for archiving, each with the Unix time at which it became ready."""
+        found: dict[WalName, float] = {}
+        try:
+            with os.scandir(self._wal / "archive_status") as entries:
+                for entry in entries:
+                    if not entry.name.endswith(_READY):
+                        continue
+                    name = parse(entry.name.removesuffix(_READY))
+                    if name is not None:
+                        try:
+                            found[name] = entry.stat().st_mtime
+                        except FileNotFoundError:
+                            continue  # Archived in the meantime.
+        except FileNotFoundError:
+            pass
+        return found
+
+    def identify(self, name: WalName) -> FileId | None:
+        try:
+            found = (self._wal / name.text).stat()
+        except FileNotFoundError:
+            return None
+        return FileId(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns)
+
+    def read(self, name: WalName) -> bytes | bytearray:
+        """Return a file's content. Raises Unavailable if the file is gone.
+
+        A segment's buffer is valid only until the same thread reads the next segment.
+        """
+        try:
+            with (self._wal / name.text).open("rb", buffering=0) as file:
+                if os.fstat(file.fileno()).st_size != SEGMENT_SIZE:
+                    return file.readall()
+                return self._segment(file)
+        except FileNotFoundError:
+            raise Unavailable(f"{name} is not in pg_wal", reason=ArchiveReason.FILE_GONE) from None
+
+    def _segment(self, file: FileIO) -> bytes | bytearray:
+        """Read a segment into the thread's reusable buffer. 4096 fresh pages would cost as much as the read."""
+        buffer: bytearray | None = getattr(self._buffers, "segment", None)
+        if buffer is None:
+            buffer = self._buffers.segment = bytearray(SEGMENT_SIZE)
+        view, done = memoryview(buffer), 0
+        while done < SEGMENT_SIZE and (count := file.readinto(view[done:])):
+            done += count
+        return buffer if done == SEGMENT_SIZE else bytes(view[:done])
+
+    def has_history(self, timeline: int) -> bool:
+        """Return whether a real history file exists. The agent also writes tombstones, which name no parent."""
+        return bool(self._line(timeline))
+
+    def is_tombstone(self, name: WalName) -> bool:
+        """Return whether the file is a tombstone history. A replica marks those as ready, like real ones."""
+        return name.kind == "history" and self._line(name.timeline) == ()
+
+    def goes_on_in(self, name: WalName) -> tuple[WalName, int] | None:
+        """If the timeline ended inside this segment, return the segment that supersedes it and the switch LSN.
+
+        A replica that follows a timeline switch marks the old timeline's last segment as ready, as if it were full. The
+        bytes after the switch differ between members: they are remains of recycled files, or WAL that only the old
+        primary wrote. The next timeline's segment has the same bytes up to the switch. Returns None for any other
+        segment.
+        """
+        newest = max((n for n in self._histories() if n > name.timeline and self.has_history(n)), default=0)
+        found, left_at = None, 0
+        for switch in self._line(newest) or ():
+            parent = found.timeline if found is not None else name.timeline
+            if switch.parent == parent and name.start < switch.lsn < name.end:
+                found, left_at = WalName(segment_name(switch.timeline, name.start), "segment"), left_at or switch.lsn
+        return (found, left_at) if found is not None else None
+
+    def _histories(self) -> list[int]:
+        with os.scandir(self._wal) as entries:
+            return [n for entry in entries if (n := history_number(entry.name)) is not None]
+
+    def _line(self, timeline: int) -> tuple[Switch, ...] | None:
+        """Return the timeline's history, or None if its file is missing or invalid."""
+        try:
+            return parse_history(timeline, (self._wal / history_file(timeline)).read_text())
+        except (FileNotFoundError, ValueError):
+            return None

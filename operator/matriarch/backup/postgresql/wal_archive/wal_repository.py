@@ -1,0 +1,182 @@
+"""The WAL archive in a store: upload each file once, compare it if it exists, and verify it when it is read.
+
+All calls block and run in worker threads. A name is never written twice. The store enforces this with a conditional
+create, so even two servers that both act as primary cannot overwrite each other's WAL.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import re
+from collections.abc import Callable
+from typing import Literal
+
+from matriarch.backup.postgresql.wal_archive import objects, segment
+from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason as StoreReason
+from matriarch.repository import ownership
+from matriarch.repository.names import timestamp
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.stores.base import ObjectExists, Store, read_head
+
+_BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
+
+
+class WalRepository:
+    """The archived WAL of the database system with the identifier `system`."""
+
+    def __init__(
+        self,
+        store: Store,
+        keyring: Keyring,
+        *,
+        system: int,
+        cluster: ClusterIdentity,
+        level: int = objects.LEVEL,
+        before_put: Callable[[int], None] = lambda _: None,
+        after_get: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        """Set up the repository. `before_put` receives each object's size, and `after_get` each fetched file's size."""
+        self._store, self._keys = store, keyring
+        self._system, self._cluster, self._level = system, cluster, level
+        self._before_put, self._after_get = before_put, after_get
+
+    @property
+    def address(self) -> str:
+        return self._store.address
+
+    def claim(self) -> None:
+        """Claim the prefix for this system, or check that it owns it. Raises Refused (PrefixOwnedByAnother)."""
+        ownership.claim(self._store, self._cluster, str(self._system), timestamp(self._store.now()))
+
+    def put(self, name: WalName, data: bytes | bytearray) -> int:
+        """Store a file and return the object's size, or 0 if it was already stored with the same content.
+
+        Raises Refused (BadSegment, SplitBrain), Unavailable, or Corrupt if the existing object is damaged.
+        """
+        segment.check(name, data, self._system)
+        packed = objects.compress(data, self._level)
+        if self._keys.encrypts:
+            dek, slots = self._keys.current()
+            body = objects.seal(
+                name, data, packed, system=self._system, cluster=self._cluster.uid, dek=dek, slots=slots
+            )
+        else:
+            body = packed
+        del packed
+        self._before_put(len(body))
+        try:
+            self._store.put(name.key(encrypted=self._keys.encrypts), body, if_absent=True)
+        except ObjectExists:
+            if not self._compare(name, data):
+                raise self._split(name) from None
+            return 0
+        return len(body)
+
+    def confirm(self, name: WalName, data: bytes | bytearray) -> bool:
+        """Return whether the file is already stored with the same content. Raises the same errors as `put`."""
+        segment.check(name, data, self._system)
+        found = self._compare(name, data)
+        if found is False:
+            raise self._split(name)
+        return bool(found)
+
+    def _compare(self, name: WalName, data: bytes | bytearray) -> Literal[True, False, None]:
+        """Return whether the stored file equals `data`, or None if there is none.
+
+        Only the header and size of an encrypted object are read.
+        """
+        key = name.key(encrypted=self._keys.encrypts)
+        size = self._store.size(key)
+        if size is None:
+            return None
+        if not self._keys.encrypts:
+            found = self._store.get(key)
+            return None if found is None else objects.expand(name, found) == data
+        peeked = objects.peek(name, read_head(self._store, key, _BEGINNING))
+        dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
+        claimed = objects.authenticate_header(name, peeked.header, dek, self._system)
+        if size != peeked.size:
+            raise Corrupt(
+                f"The archived file {name} is damaged: it has {size} bytes instead of {peeked.size}. It is "
+                "never overwritten; move it away so that it can be archived again.",
+                reason=StoreReason.OBJECT_CORRUPT,
+            )
+        return hmac.compare_digest(objects.digest(dek, data), claimed)
+
+    def get(self, name: WalName) -> bytes | None:
+        """Return the verified content of a file, or None if it is not in the archive.
+
+        Raises Refused (KeyMissing, WrongKey, Unencrypted, BadSegment), Corrupt or Unavailable.
+        """
+        body = self._store.get(name.key(encrypted=self._keys.encrypts))
+        if body is None:
+            self._refuse_other_form(name)
+            return None
+        if self._keys.encrypts:
+            peeked = objects.peek(name, body)
+            dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
+            data = objects.unseal(name, body, system=self._system, dek=dek)
+        else:
+            data = objects.expand(name, body)
+        segment.check(name, data, self._system)
+        self._after_get(len(data))
+        return data
+
+    def owner(self) -> str | None:
+        """Return the system identifier that owns the prefix, or None if nothing was ever stored. Raises Corrupt."""
+        return None if self._store.size(ownership.OWNER) is None else str(system_of(self._store))
+
+    def timeline_after(self, timeline: int) -> int | None:
+        """Return the next timeline that has any file in the archive, or None."""
+        for entry in self._store.list("wal", after=f"wal/{timeline:08X}/~"):
+            folder = entry.key.split("/")[1]
+            if re.fullmatch(r"[0-9A-F]{8}", folder):
+                return int(folder, 16)
+        return None
+
+    def goes_on_after(self, segment: WalName) -> bool:
+        """Return whether the archive has a later segment on the same timeline."""
+        for entry in self._store.list(f"wal/{segment.text[:8]}", after=f"wal/{segment.text[:8]}/{segment.text}~"):
+            name = parse(entry.key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
+            if name is not None and name.kind == "segment":
+                return True
+        return False
+
+    def has(self, name: WalName) -> bool:
+        return self._store.size(name.key(encrypted=self._keys.encrypts)) is not None
+
+    def _refuse_other_form(self, name: WalName) -> None:
+        """Raise Refused if the file exists in the other form, encrypted or unencrypted.
+
+        A recovery must not end early because a key was missing or was given by mistake.
+        """
+        other = name.key(encrypted=not self._keys.encrypts)
+        if self._store.size(other) is None:
+            return
+        if self._keys.encrypts:
+            raise Refused(
+                f"{name} is unencrypted in the archive although a key was given, so it may be forged.",
+                reason=StoreReason.UNENCRYPTED,
+            )
+        raise Refused(f"{name} is encrypted in the archive; give its key.", reason=StoreReason.KEY_MISSING)
+
+    def _split(self, name: WalName) -> Refused:
+        return Refused(
+            f"{self._store.address} already has {name} with different content: two servers write to this "
+            "archive, or a server was rolled back. Nothing was overwritten; determine which history is "
+            "correct.",
+            reason=ArchiveReason.SPLIT_BRAIN,
+        )
+
+
+def system_of(store: Store) -> int:
+    """Return the system identifier in the prefix's owner marker. Raises Corrupt."""
+    try:
+        return int(json.loads(store.get(ownership.OWNER) or b"")["system_identifier"])
+    except (ValueError, KeyError, TypeError, RecursionError):
+        raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged or missing.", reason="ManifestCorrupt") from None

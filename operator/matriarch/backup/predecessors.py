@@ -1,0 +1,198 @@
+"""The Job that searches a store for earlier clusters of the same name. `decide/restore/predecessor.py` has the rules.
+
+A restored cluster leaves a succession record in `<namespace>/<cluster>-successions/<uid>.json`, beside the folders. A
+missing or damaged record cannot select a wrong folder: the next search then finds several candidates, and stops.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.jsonclass import decode, encode
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST, Route, Written, route
+from matriarch.decide.restore.predecessor import Candidate, Folder, Position, SearchResult, Succession, find_candidates
+from matriarch.jobs.predecessor_spec import PredecessorTask
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job, reason_of
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
+from matriarch.repository.catalog import Catalog, read_catalog
+from matriarch.repository.failed_checks import read_failures
+from matriarch.repository.folders import FolderSummary, folders_of_name
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_reader import open_trusted, require_engine
+from matriarch.repository.names import parse_timestamp, timestamp
+from matriarch.repository.ownership import OWNER
+from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.factory import open_store
+
+log = logging.getLogger(__name__)
+
+# The result must fit in a termination message.
+_MAX_CANDIDATES = 4
+_MAX_SUPERSEDED = 16
+_MAX_SKIPPED = 2
+_MAX_PROBLEM = 350
+
+
+@dataclass(frozen=True, slots=True)
+class _Contents:
+    folder: Folder
+    summary: FolderSummary
+    store: Store
+    catalog: Catalog
+
+
+def run(job: Job, task: PredecessorTask) -> Result:
+    job.store.check()
+    cluster = job.spec.cluster
+    summaries = folders_of_name(job.store, cluster.namespace, cluster.name)
+    contents = {name: _read_folder(job, name, summary) for name, summary in summaries.items()}
+    folders = [c.folder for c in contents.values() if cluster.uid not in c.folder.cluster_uids]
+    own = contents.get(f"{cluster.namespace}/{cluster.name}-{cluster.system_identifier}")
+    if own is not None and own.folder.cluster_uids - {cluster.uid}:
+        folders = []  # the cluster was recreated over its volumes, and has its data
+    folders = [folder for folder in folders if own is None or folder is not own.folder]
+    if task.action == "record":
+        positions = {folder.name: folder.position for folder in folders}
+        record = encode(Succession(cluster_uid=cluster.uid, requested=task.requested, folders=positions))
+        with contextlib.suppress(ObjectExists):  # written by an earlier attempt
+            job.store.put(f"{_records_folder(job)}/{cluster.uid}.json", json.dumps(record).encode(), if_absent=True)
+        message = "The succession is recorded."
+        return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=SearchResult())
+    lineage = find_candidates(folders, list(_read_records(job)), task.requested)
+    shown = sorted(lineage.candidates, key=lambda folder: not folder.has_backup)[:_MAX_CANDIDATES]
+    found = SearchResult(
+        candidates=tuple(
+            replace(_describe(job, task, contents[folder.name]), replaced=any(f.replaces(folder) for f in folders))
+            for folder in shown
+        ),
+        superseded=tuple(str(folder.system) for folder in lineage.superseded[:_MAX_SUPERSEDED]),
+        skipped=tuple(folder.name for folder in lineage.skipped[:_MAX_SKIPPED]),
+        request_done=lineage.request_done,
+    )
+    message = f"Folders of this name: {len(folders)}. Candidates: {len(lineage.candidates)}."
+    return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=found)
+
+
+def _records_folder(job: Job) -> str:
+    return f"{job.spec.cluster.namespace}/{job.spec.cluster.name}-successions"
+
+
+def _read_records(job: Job) -> Iterator[Succession]:
+    for entry in job.store.list(_records_folder(job)):
+        try:
+            yield decode(Succession, json.loads(job.store.get(entry.key) or b""))
+        except (ValueError, RecursionError):
+            log.warning("ignoring the damaged succession record %s", entry.key)
+
+
+def _read_folder(job: Job, name: str, summary: FolderSummary) -> _Contents:
+    store = open_store(job.spec.required_store.below(name), job.stop)
+    catalog = read_catalog(store)
+    uids = {manifest.body.origin.cluster_uid for manifest in catalog.manifests}
+    with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError):
+        uids.add(json.loads(store.get(OWNER) or b"")["cluster"]["uid"])
+    # Retention and key rotation also write to a folder, so only backups and WAL show when its cluster last ran.
+    writes = [summary.last_segment_at, *(parse_timestamp(manifest.body.finished) for manifest in catalog.manifests)]
+    folder = Folder(
+        name=name,
+        cluster_uids=frozenset(filter(None, uids)),
+        has_backup=summary.backups > 0,
+        position=Position(manifest=summary.last_manifest, wal=summary.last_segment),
+        first_write=summary.first_write,
+        last_write=max(filter(None, writes), default=summary.last_write),
+    )
+    return _Contents(folder, summary, store, catalog)
+
+
+def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate:
+    candidate = Candidate(folder=contents.folder.name, until=timestamp(contents.folder.last_write))
+    failures = read_failures(contents.store, contents.catalog)
+    bad = [m for m in contents.catalog.manifests if m.body.suspect or m.body.id in failures]
+    good = [m for m in contents.catalog.manifests if not m.body.suspect and m.body.id not in failures]
+    if (manifest := _latest_backup(contents, good)) is None:
+        return replace(candidate, lost_until=candidate.until if bad else "")
+    body = manifest.body
+    until = body.started if body.physical is None else candidate.until
+    candidate = replace(candidate, until=until, method=body.kind, size=body.restored_size, major=body.origin.major)
+    try:
+        if task.action == "search":
+            _require_usable(job, task, contents, manifest)
+            if newer := [m for m in bad if m.body.sequence > body.sequence or m.body.kind != body.kind]:
+                candidate = _without_bad_backups(job, contents, candidate, manifest, newer)
+    except (Refused, Corrupt) as error:
+        problem = str(error).encode()[:_MAX_PROBLEM].decode(errors="ignore")
+        return replace(candidate, reason=reason_of(error), problem=problem)
+    return candidate
+
+
+def _without_bad_backups(
+    job: Job, contents: _Contents, candidate: Candidate, chosen: Manifest, bad: list[Manifest]
+) -> Candidate:
+    """Pin the chosen backup, and report the writes that only the bad ones have."""
+    until = _data_time(chosen)
+    later = [m for m in bad if _data_end(m).lsn > _data_end(chosen).lsn]
+    preferred = _latest_backup(contents, list(contents.catalog.manifests))
+    if chosen.body.physical is None and preferred is not None and preferred.body.physical is not None:
+        # The archived WAL has later writes, but no good base backup.
+        return replace(candidate, backup=chosen.body.id, lost_until=timestamp(contents.folder.last_write))
+    if chosen.body.physical is not None:
+        archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier))
+        if isinstance(way := route(base_of(chosen.body), archive, LATEST, torn=True), Route):
+            later = [m for m in later if not way.holds(_data_end(m), archive)]
+            until = max(until, timestamp(way.until))
+    if not later:
+        return replace(candidate, backup=chosen.body.id)
+    return replace(candidate, backup=chosen.body.id, until=until, lost_until=max(map(_data_time, later)))
+
+
+def _data_time(manifest: Manifest) -> str:
+    return manifest.body.started if manifest.body.physical is None else manifest.body.finished
+
+
+def _data_end(manifest: Manifest) -> Written:
+    body = manifest.body
+    if body.physical is None:
+        return Written(body.origin.timeline, parse_lsn(body.snapshot_lsn))
+    return Written(body.physical.timeline, parse_lsn(body.physical.stop_lsn))
+
+
+def _latest_backup(contents: _Contents, good: list[Manifest]) -> Manifest | None:
+    """Return the newest physical backup, unless a logical one has data from beyond it and the archived WAL."""
+    physical, logical = (next((m for m in good if m.body.kind == kind), None) for kind in ("physical", "logical"))
+    if physical is None or physical.body.physical is None or logical is None:
+        return physical or logical
+    segment = contents.summary.last_segment
+    reach = max(parse_lsn(physical.body.physical.stop_lsn), segment_start(segment) + SEGMENT_SIZE if segment else 0)
+    return logical if parse_lsn(logical.body.snapshot_lsn) > reach else physical
+
+
+def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manifest: Manifest) -> None:
+    for broken in contents.catalog.broken:
+        if broken.key > manifest.key:  # it may describe later data
+            raise broken.error
+    try:
+        opened = open_trusted(contents.store, manifest, job.keys, allow_unencrypted=False)
+    except Refused as error:
+        if error.reason not in (Reason.WRONG_KEY, Reason.KEY_MISSING):
+            raise
+        where = f"the Secret {task.key_secret}" if task.key_secret else "spec.backup.encryption.keySecret"
+        raise Refused(f"put its encryption key in {where}. {error}", reason=error.reason) from None
+    if opened.dek is None and task.key_secret is not None:
+        raise Refused("it is not encrypted, but spec.backup asks for encryption.", reason=Reason.UNENCRYPTED)
+    require_engine(opened, sqlite=False)
+    databases = [database.name for database in opened.details.databases]
+    # A physical backup lists only its largest databases.
+    if opened.body.physical is None and databases and task.database not in databases:
+        raise Refused(
+            f"it has no database {task.database}. Delete this DatabaseCluster, and create it with "
+            f"spec.bootstrap.database set to one of: {', '.join(databases)}.",
+            reason=Reason.BAD_SPEC,
+        )

@@ -1,0 +1,1 @@
+"""Back up, verify and restore SQLite databases."""

@@ -1,0 +1,74 @@
+"""Compare a live SQLite database with a backup: the schema, and every value of every table."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from pathlib import Path
+
+import apsw
+
+from matriarch.backup.sqlite import restore
+from matriarch.backup.sqlite.scratch import scratch_database
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.progress import ProgressTracker
+from matriarch.postgres.sql import quote
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+from matriarch.sql.sqlite import database
+
+
+@dataclass(frozen=True, slots=True)
+class _Contents:
+    schema: dict[str, str]  # the definition of each object, by type and name
+    tables: dict[str, tuple[int, int]]  # each table's row count, and a hash of its rows that ignores their order
+
+
+def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressTracker, stop: StopFlag) -> list[str]:
+    """Return a description of each difference. The live database is read in one transaction."""
+    with database.open_database(path, stop=stop) as connection:
+        connection.execute("BEGIN")
+        live = _read_contents(connection, tracker)
+    with scratch_database() as copy:
+        restore.download(store, opened, copy.file, tracker, stop)
+        stored = _read_contents(copy.open(stop), tracker)
+    differences = []
+    for name in sorted(live.schema.keys() | stored.schema.keys()):
+        if name not in live.schema:
+            differences.append(f"{name} is only in the backup")
+        elif name not in stored.schema:
+            differences.append(f"{name} is not in the backup")
+        elif live.schema[name] != stored.schema[name]:
+            differences.append(f"{name} has another definition")
+    for name in sorted(live.tables.keys() & stored.tables.keys()):
+        rows, stored_rows = live.tables[name][0], stored.tables[name][0]
+        if rows != stored_rows:
+            differences.append(f"table {name} has {rows} rows, but the backup has {stored_rows}")
+        elif live.tables[name] != stored.tables[name]:
+            differences.append(f"table {name} has the same number of rows, but other values")
+    return differences
+
+
+def _read_contents(connection: apsw.Connection, tracker: ProgressTracker) -> _Contents:
+    objects = list(
+        connection.execute("SELECT type, name, sql, rootpage FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'")
+    )
+    # Shadow tables are included, because they hold the data of virtual tables.
+    names = [name for kind, name, _, root in objects if kind == "table" and root]
+    tracker.step("Comparing", tables_total=len(names))
+    tables = {}
+    for name in names:
+        tables[name] = _hash_table(connection, name)
+        tracker.tables_done += 1
+    return _Contents({f"{kind} {name}": sql for kind, name, sql, _ in objects}, tables)
+
+
+def _hash_table(connection: apsw.Connection, table: str) -> tuple[int, int]:
+    columns = [quote(name) for (name,) in connection.execute("SELECT name FROM pragma_table_info(?)", (table,))]
+    # Text is read in hex, because SQLite accepts text that is not valid UTF-8.
+    values = ", ".join(f"iif(typeof({c}) = 'text', hex({c}), {c})" for c in columns)
+    rows = total = 0
+    for row in connection.execute(f"SELECT {values} FROM {quote(table)} NOT INDEXED"):  # noqa: S608
+        rows += 1
+        total += int.from_bytes(hashlib.blake2b(repr(row).encode(), digest_size=16).digest())
+    return rows, total

@@ -1,0 +1,128 @@
+"""Run a drill: restore a SQLite backup into a temporary file, check it in full, and run the user's queries."""
+
+from __future__ import annotations
+
+import threading
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+import apsw
+
+from matriarch.backup.sqlite import restore
+from matriarch.backup.sqlite.scratch import scratch_database
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.progress import ProgressTracker, duration
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
+from matriarch.repository import failed_checks, names
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.stores.base import Store
+from matriarch.sql.sqlite import database
+
+_SHOWN = 100  # characters of a value that a message shows
+_STEPS_BETWEEN_POLLS = 10_000
+
+
+def drill(
+    task: DrillTask, store: Store, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+) -> DrillResult:
+    """Run the drill. Raises MatriarchError for a fault in the backup. `DrillQuery.database` is ignored."""
+    deadline = time.monotonic() + task.timeout
+    timer = threading.Timer(min(task.timeout, threading.TIMEOUT_MAX), stop.set)
+    timer.start()
+    try:
+        return _drill(task, store, keys, tracker, stop)
+    except MatriarchError as error:
+        if time.monotonic() < deadline:
+            raise
+        raise Refused(
+            f"The drill timed out after {task.timeout:g} s in step {tracker.current}. Raise its timeout.",
+            reason=Reason.TIMED_OUT,
+        ) from error
+    finally:
+        timer.cancel()
+
+
+def summarize_drill(done: DrillResult) -> str:
+    return (
+        f"{done.backup_name} was restored in {duration(done.recovery)}. It has {done.tables} tables; the integrity "
+        f"check, the row counts and {done.queries} queries found no fault."
+    )
+
+
+def _drill(
+    task: DrillTask, store: Store, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+) -> DrillResult:
+    started, start = datetime.now(UTC), time.monotonic()
+    tracker.step("Checking")
+    opened = restore.find_backup(store, task.backup, keys, task.allow_unencrypted, task.manifest_sha256)
+    body = opened.body
+    if body.tables == 0:
+        raise Corrupt(
+            f"{body.name} contains no tables: the database was empty or had already lost its data when it was "
+            "backed up. Check the database and its earlier backups.",
+            reason=Reason.EMPTY_BACKUP,
+        )
+    with scratch_database(Path(task.folder)) as copy:
+        restore.download(store, opened, copy.file, tracker, stop)
+        downloaded = time.monotonic()
+        tracker.step("Comparing")
+        with failed_checks.recording(store, opened.manifest, Depth.DRILL), database.translate_errors(body.name):
+            connection = copy.open(stop)
+            if database.check_integrity(connection, body.name) != "integrity_check":
+                tracker.warnings.append(
+                    "The integrity check was incomplete, because the schema needs functions, collations or "
+                    "tokenizers that only the application has."
+                )
+            restore.check_counts(connection, opened)
+        tracker.step("Querying")
+        connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # ATTACH and VACUUM INTO would reach other files
+        for query in task.queries:
+            _run_query(connection, query, stop)
+    return DrillResult(
+        backup_id=body.id,
+        backup_name=body.file,
+        started=names.timestamp(started),
+        download=round(downloaded - start, 3),
+        replay=0.0,
+        checks=round(time.monotonic() - downloaded, 3),
+        size=body.size,
+        databases=1,
+        tables=body.tables,
+        queries=len(task.queries),
+        newest_transaction=body.started,
+        age=round(max((started - names.parse_timestamp(body.started)).total_seconds(), 0.0), 3),
+    )
+
+
+def _run_query(connection: apsw.Connection, query: DrillQuery, stop: StopFlag) -> None:
+    deadline = time.monotonic() + query.timeout
+    connection.set_progress_handler(lambda: stop.is_set() or time.monotonic() > deadline, _STEPS_BETWEEN_POLLS)
+    try:
+        fault = _find_false(connection, query) if query.expect is None else _compare(connection, query)
+    except apsw.InterruptError:
+        stop.check()
+        fault = f"it did not finish within {query.timeout:g} s"
+    except (apsw.Error, ValueError) as error:
+        fault = str(error)
+    if fault is not None:
+        raise Refused(f"Query {query.name} failed on the restored data: {fault}.", reason=Reason.QUERY_FAILED)
+
+
+def _compare(connection: apsw.Connection, query: DrillQuery) -> str | None:
+    found = connection.execute(f"SELECT CAST((\n{query.sql.strip().rstrip(';')}\n) AS TEXT)").get
+    if found == query.expect or (found, query.expect) in (("1", "true"), ("0", "false")):
+        return None
+    shown = "nothing" if found is None else repr(found[:_SHOWN])
+    return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
+
+
+def _find_false(connection: apsw.Connection, query: DrillQuery) -> str | None:
+    """SQLite has no boolean type, so a single column counts as false if it is 0 or NULL."""
+    for row in connection.execute(query.sql):
+        if row in ((0,), (None,)):
+            return f"it returned {'nothing' if row[0] is None else '0'} instead of true"
+    return None

@@ -1,0 +1,127 @@
+"""Job handlers for the backups, restores and drills of a SQLite cluster. `jobs/kinds.py` names them.
+
+Verification and retention read only the store, and use the same handlers as PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.backup.sqlite import pod_volume
+from matriarch.backup.sqlite.backup import BackupRequest, backup
+from matriarch.backup.sqlite.drill import drill, summarize_drill
+from matriarch.backup.sqlite.litestream import jobs as litestream_jobs
+from matriarch.backup.sqlite.litestream.pause import shipping_paused
+from matriarch.backup.sqlite.restore import RestoreRequest, restore
+from matriarch.common.errors import MatriarchError
+from matriarch.common.reasons import Reason
+from matriarch.jobs.backup_result import describe
+from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job, reason_of
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository import catalog
+from matriarch.sql.sqlite.database import translate_errors
+
+LOCK_TIMEOUT = 600.0  # seconds that a restore waits for the Pod's integrity check to end
+
+
+async def run_backup(job: Job, task: BackupTask) -> Result:
+    """Back up the file, then remove what interrupted backups left in the store."""
+    return await _run_to_its_end(lambda: _back_up(job, task))
+
+
+async def run_restore(job: Job, task: RestoreTask) -> Result:
+    """Replace the file by a backup or a point in time. In place, the old file is kept: it may hold unsaved writes."""
+    return await _run_to_its_end(lambda: _restore(job, task))
+
+
+async def _run_to_its_end(work: Callable[[], Result]) -> Result:
+    """Run `work` in a thread. After SIGTERM it cleans up and fails, unless it has passed the point of no return."""
+    thread = asyncio.ensure_future(asyncio.to_thread(work))
+    try:
+        return await asyncio.shield(thread)
+    except asyncio.CancelledError:
+        return await thread
+
+
+def _back_up(job: Job, task: BackupTask) -> Result:
+    request = BackupRequest(
+        store=job.store,
+        path=_database_path(job),
+        key=job.keys[0] if job.keys else None,
+        task=task,
+        cluster=job.spec.cluster,
+        tracker=job.tracker,
+        stop=job.stop,
+    )
+    try:
+        opened = backup(request)
+    except MatriarchError as error:
+        if reason_of(error) == Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
+            _sweep(job, task)
+        raise
+    body = opened.body
+    return Result(
+        ok=True,
+        task="backup",
+        reason=Reason.COMPLETED,
+        message=f"{body.name} contains {body.tables} tables with {body.rows} rows.",
+        backup=describe(job.store, opened),
+        warnings=(*body.warnings, *_sweep(job, task)),
+    )
+
+
+def _sweep(job: Job, task: BackupTask) -> list[str]:
+    """Remove the leftovers of interrupted backups. A failure is only a warning, which is returned."""
+    try:
+        if task.sweep:
+            catalog.sweep(job.store, None)
+    except MatriarchError as error:
+        return [f"Old backups could not be removed: {error}"]
+    return []
+
+
+def _restore(job: Job, task: RestoreTask) -> Result:
+    path = _database_path(job)
+    task = replace(task, keep_old=task.mode == "in-place")
+    request = RestoreRequest(store=job.store, path=path, keys=job.keys, task=task, tracker=job.tracker, stop=job.stop)
+    with translate_errors(path):
+        path.parent.mkdir(exist_ok=True)
+    result = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="")
+    with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
+        if task.shipped is None:
+            done = restore(request)
+            message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
+            result, kept = replace(result, message=message, restore=done), done.kept
+        else:
+            shipped, old = litestream_jobs.restore(job, task, path)
+            message = f"The database as of {shipped.time} was restored."
+            result, kept = replace(result, message=message, shipped=shipped), (str(old),) if old else ()
+        warnings = [f"The replaced file is kept as {file}." for file in kept]
+        try:
+            pod_volume.share(path)
+        except MatriarchError as error:  # the file has been replaced, so the restore must not be reported as failed
+            warnings.append(f"The restored file could not be made writable in WAL mode: {error}")
+    return replace(result, warnings=tuple(warnings))
+
+
+def run_drill(job: Job, task: DrillTask) -> Result:
+    """Restore a backup into a temporary file and check it."""
+    done = drill(task, job.store, job.keys, job.tracker, job.stop)
+    return Result(
+        ok=True,
+        task="drill",
+        reason=Reason.COMPLETED,
+        message=summarize_drill(done),
+        drill=done,
+        warnings=tuple(job.tracker.warnings),
+    )
+
+
+def _database_path(job: Job) -> Path:
+    assert job.spec.sqlite_file is not None  # it selected this handler
+    return Path(job.spec.sqlite_file)

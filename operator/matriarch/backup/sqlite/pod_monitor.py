@@ -1,0 +1,103 @@
+"""Watch a cluster's database file: its size at every poll, and its integrity every hour.
+
+The file is open only during the integrity check, which reads it in one transaction and blocks no writer.
+"""
+
+from __future__ import annotations
+
+import logging
+import shutil
+import time
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+import apsw
+
+from matriarch.backup.sqlite.litestream.sidecar import read_state
+from matriarch.backup.sqlite.pod_volume import maintenance_lock
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError
+from matriarch.common.reasons import Reason
+from matriarch.decide.sqlite.report import Fault, Report
+from matriarch.jobs.litestream import RUN_FOLDER
+from matriarch.sql.sqlite import database
+
+log = logging.getLogger(__name__)
+
+CHECK_INTERVAL = 3600.0  # seconds
+RECHECK_INTERVAL = 60.0  # seconds, after a check that failed
+BUSY_TIMEOUT = 1.0  # seconds
+_LISTED = 10  # replaced files in one report
+_RESTORE = "Restore in place with inPlace.skipSafetyBackup: true."
+
+
+@dataclass(slots=True)
+class Monitor:
+    path: Path
+    stop: StopFlag = field(default_factory=StopFlag)
+    _fault: Fault | None = None
+    _checked_at: str | None = None
+    _checked_inode: int | None = None
+    _next_check: float = 0.0
+
+    def poll(self) -> Report:
+        """Return the current report. Check the file first if a check is due or a restore has replaced the file."""
+        try:
+            inode = self.path.stat().st_ino
+            if inode != self._checked_inode or time.monotonic() >= self._next_check:
+                self._check(inode)
+        except FileNotFoundError:
+            self._checked_inode = None
+            self._set_fault(Fault(reason="DataMissing", message=f"{self.path} does not exist. {_RESTORE}"))
+        except OSError as error:
+            self._checked_inode = None
+            self._set_fault(Fault(reason="DatabaseUnreadable", message=f"Cannot read {self.path}: {error}."))
+        volume = shutil.disk_usage(self.path.parent.parent)
+        return Report(
+            version=apsw.sqlite_lib_version(),
+            size_bytes=_size(self.path) + _size(Path(f"{self.path}-wal")),
+            free_bytes=volume.free,
+            total_bytes=volume.total,
+            fault=self._fault,
+            checked_at=self._checked_at,
+            shipping=read_state(Path(RUN_FOLDER)) if Path(RUN_FOLDER).is_dir() else None,
+            replaced_files=tuple(sorted(map(str, self.path.parent.glob(f"{self.path.name}.before-*"))))[:_LISTED],
+        )
+
+    def _check(self, inode: int) -> None:
+        """Check every page. If a restore or an exclusive lock is in the way, the next poll tries again."""
+        fault = None
+        try:
+            with (
+                maintenance_lock(self.path, self.stop, timeout=0),
+                database.open_database(self.path, stop=self.stop, busy_timeout=BUSY_TIMEOUT) as connection,
+            ):
+                try:
+                    connection.drop_modules(None)  # virtual tables may need the application's tokenizer
+                    database.check_integrity(connection, self.path, quick=True)
+                except apsw.BusyError:
+                    return
+        except MatriarchError as error:
+            reason = getattr(error, "reason", "")
+            if reason in (Reason.DATABASE_IN_USE, Reason.CANCELLED):
+                return
+            if reason == Reason.DATABASE_CORRUPT:
+                fault = Fault(reason="DatabaseCorrupt", message=f"{error} {_RESTORE}")
+            else:
+                fault = Fault(reason="DatabaseUnreadable", message=str(error))
+        self._set_fault(fault)
+        self._checked_inode, self._checked_at = inode, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        self._next_check = time.monotonic() + (CHECK_INTERVAL if fault is None else RECHECK_INTERVAL)
+
+    def _set_fault(self, fault: Fault | None) -> None:
+        if fault != self._fault:
+            log.warning("%s", fault.message if fault is not None else f"{self.path} is healthy again.")
+        self._fault = fault
+
+
+def _size(path: Path) -> int:
+    try:
+        return path.stat().st_size
+    except OSError:
+        return 0

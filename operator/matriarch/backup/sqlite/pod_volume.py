@@ -1,0 +1,74 @@
+"""Create the database on a cluster's volume, and share it between the cluster's Pod, its Jobs and the application.
+
+The application may run with any UID and fsGroup, so the directory and the file are writable for all. SQLite gives its
+-wal and -shm files the mode of the database. Access is controlled by who can mount the volume.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.sql.sqlite.database import open_database, translate_errors
+
+
+def create_database(path: Path) -> None:
+    """Create an empty database and its directory in one step. An existing directory is left alone, even if empty."""
+    if path.parent.exists():
+        return
+    staged = path.parent.with_suffix(".new") / path.name
+    with translate_errors(path):
+        shutil.rmtree(staged.parent, ignore_errors=True)
+        staged.parent.mkdir()
+        staged.touch()
+        share(staged)
+        staged.parent.rename(path.parent)
+        with _opened(path.parent.parent) as volume:
+            os.fsync(volume)
+
+
+def share(path: Path) -> None:
+    """Make a database that is not in use writable for the application, and switch it to WAL mode."""
+    with translate_errors(path):
+        for entry, mode in ((path.parent, 0o777), (path, 0o666)):
+            if entry.stat().st_uid == os.geteuid():
+                entry.chmod(mode)
+    with open_database(path, write=True) as connection:
+        connection.execute("PRAGMA journal_mode = WAL").fetchall()
+
+
+@contextlib.contextmanager
+def maintenance_lock(path: Path, stop: StopFlag, timeout: float) -> Iterator[None]:
+    """Keep the Pod's integrity check and a restore apart, because a restore refuses a file that is open.
+
+    Raises Unavailable if the lock is not free within `timeout` seconds.
+    """
+    deadline = time.monotonic() + timeout
+    with _opened(path.parent) as directory:
+        while True:
+            try:
+                fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            except BlockingIOError:
+                if time.monotonic() >= deadline:
+                    message = f"{path} is still being checked or restored after {timeout:g} s."
+                    raise Unavailable(message, reason=Reason.DATABASE_IN_USE) from None
+                stop.sleep(0.2)
+        yield
+
+
+@contextlib.contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,122 @@
+"""Replace a database by a checked file, so that a crash leaves either the whole old or the whole new database.
+
+SQLite applies any -wal or -journal file that it finds beside a database, even that of an earlier file. The old database
+is therefore first made self-contained. Its -wal, -shm and -journal files are then removed, and one rename switches to
+the new file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import stat
+import subprocess
+from datetime import UTC, datetime
+from pathlib import Path
+
+import apsw
+
+from matriarch.backup.sqlite import in_use
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.sql.sqlite.database import translate_errors
+
+_LOGS = ("-wal", "-journal")
+
+
+def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Path | None:
+    """Move `checked`, a closed file on the same file system, to `path`. Return where the old database was kept.
+
+    The new file gets the old one's mode and owner. Raises Refused (DatabaseInUse, PermissionDenied).
+    """
+    path = path.resolve()  # a symbolic link keeps pointing at the database
+    kept = _unused_name(path) if keep_old else None
+    with translate_errors(path):
+        if not path.exists():
+            _switch(path, checked, kept)
+            return None
+        in_use.require_unused(path)
+        _copy_permissions(path.stat(), checked)
+        self_contained = _apply_logs(path)
+        with in_use.locked(path):
+            if self_contained and _has_content(Path(f"{path}-wal")):  # written since `_apply_logs`
+                raise in_use.in_use(path)
+            if kept is not None:
+                _keep(path, kept)
+            _switch(path, checked, kept)
+    return kept
+
+
+def _unused_name(path: Path) -> Path:
+    stamp = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    return path.with_name(f"{path.name}.before-restore-{stamp}Z")
+
+
+def _has_content(path: Path) -> bool:
+    return path.exists() and path.stat().st_size > 0
+
+
+def _copy_permissions(old: os.stat_result, new: Path) -> None:
+    try:
+        os.chown(new, old.st_uid, old.st_gid)
+    except PermissionError:
+        # Only root can give a file away. The owner keeps access if the group, which shares the file, stays the same.
+        shared = old.st_mode & stat.S_IWGRP and old.st_gid in (os.getegid(), *os.getgroups())
+        if shared:
+            os.chown(new, -1, old.st_gid)
+        elif old.st_uid != os.geteuid():
+            raise Refused(
+                f"The database belongs to user {old.st_uid}, who would lose access to it. Restore as that user.",
+                reason=Reason.PERMISSION_DENIED,
+            ) from None
+    new.chmod(stat.S_IMODE(old.st_mode))
+
+
+def _apply_logs(path: Path) -> bool:
+    """Checkpoint the WAL, or roll back a crashed transaction. Return False if the database is too damaged for that."""
+    if not _has_content(path):
+        return False  # SQLite would delete the logs of an empty file
+    try:
+        with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection:
+            connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+            connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+    except (apsw.CorruptError, apsw.NotADBError):
+        return False
+    except apsw.BusyError:
+        raise in_use.in_use(path) from None
+    return True
+
+
+def _keep(path: Path, kept: Path) -> None:
+    try:
+        os.link(path, kept)
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
+            raise
+        # The file system has no hard links. Another process copies, because closing the file here would unlock it.
+        if subprocess.run(["cp", "-p", path, kept], capture_output=True, timeout=3600, check=False).returncode:
+            kept.unlink(missing_ok=True)
+            raise OSError(f"it cannot be copied to {kept}") from None
+        _sync(kept)
+
+
+def _switch(path: Path, checked: Path, kept: Path | None) -> None:
+    _sync(checked)
+    for suffix in _LOGS:
+        log = Path(f"{path}{suffix}")
+        if kept is not None and _has_content(log):  # of a damaged or deleted database; it may help to salvage rows
+            log.rename(f"{kept}{suffix}")
+        log.unlink(missing_ok=True)
+    Path(f"{path}-shm").unlink(missing_ok=True)
+    _sync(path.parent)
+    checked.replace(path)
+    _sync(path.parent)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,168 @@
+"""Restore a SQLite backup: unpack it beside the target, check it, and only then replace the database."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO
+
+import apsw
+
+from matriarch.backup.sqlite import in_use
+from matriarch.backup.sqlite.replace import replace_database
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import RestoreTask
+from matriarch.repository import failed_checks, manifest_reader
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest, object_context
+from matriarch.repository.pipeline import unpack
+from matriarch.repository.stores.base import Store
+from matriarch.sql.sqlite import database
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreRequest:
+    """In mode `new`, `path` must be absent or have no tables. `task.keep_old` keeps the replaced file beside it."""
+
+    store: Store
+    path: Path
+    keys: tuple[Kek, ...]
+    task: RestoreTask
+    tracker: ProgressTracker = field(default_factory=ProgressTracker)
+    stop: StopFlag = field(default_factory=StopFlag)
+
+
+def restore(request: RestoreRequest) -> RestoreResult:
+    """Restore the backup to `request.path`. Raises MatriarchError, leaving the database as it was."""
+    task, path = request.task, request.path.resolve()
+    request.tracker.step("Checking")
+    opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
+    failed_checks.check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
+    check_target(path, task)
+    with _staging_file(path) as (staged, file):
+        _fill(request.store, opened, staged, file, request.tracker, request.stop)
+        request.stop.check()
+        request.tracker.step("Switching")
+        check_target(path, task)
+        kept = replace_database(path, staged, keep_old=task.keep_old)
+    return RestoreResult(
+        backup_id=opened.body.id,
+        backup_name=opened.body.file,
+        databases=(path.name,),
+        tables=opened.body.tables,
+        rows=opened.body.rows,
+        sequences=0,
+        amcheck=False,
+        kept=() if kept is None else (str(kept),),
+    )
+
+
+def find_backup(
+    store: Store, wanted: str, keys: tuple[Kek, ...], allow_unencrypted: bool = False, sha256: str | None = None
+) -> OpenedManifest:
+    """Find and authenticate a SQLite backup. `sha256` is the digest that its manifest must have."""
+    opened = manifest_reader.find_trusted(store, wanted, keys, allow_unencrypted, None)
+    manifest_reader.require_engine(opened, sqlite=True)
+    if sha256 is not None and opened.manifest.sha256 != sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    return opened
+
+
+def unpack_checked(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressTracker, stop: StopFlag) -> None:
+    """Unpack a backup into the new file `path`, with mode 0600, and check it. On failure the file is removed."""
+    with database.translate_errors(path), open(path, "xb", opener=lambda p, flags: os.open(p, flags, 0o600)) as file:
+        try:
+            _fill(store, opened, path, file, tracker, stop)
+        except BaseException:
+            path.unlink()
+            raise
+
+
+def download(store: Store, opened: OpenedManifest, file: IO[bytes], tracker: ProgressTracker, stop: StopFlag) -> None:
+    """Write the database to `file`, checking every byte against the manifest. Raises Corrupt."""
+    body = opened.body
+    context = object_context(origin=body.origin, backup_id=body.id, path=body.object.path, codec=body.object.codec)
+    tracker.step("Restoring", bytes_total=body.size)
+    with failed_checks.recording(store, opened.manifest, Depth.READ):
+        for chunk in unpack(store, body.object, opened.dek, context):
+            stop.check()
+            file.write(chunk)
+            tracker.add(len(chunk))
+    file.flush()
+
+
+def check_counts(connection: apsw.Connection, opened: OpenedManifest) -> None:
+    """Raise Corrupt (VerificationFailed) unless each table has as many rows as the manifest records."""
+    counts = database.row_counts(connection)
+    for table in opened.details.sqlite_tables:
+        if counts.get(table.name) != table.rows:
+            raise Corrupt(
+                f"Table {table.name} has {counts.get(table.name, 'no')} rows after the restore, but "
+                f"{opened.body.name} records {table.rows}. Choose another backup.",
+                reason=Reason.VERIFICATION_FAILED,
+            )
+
+
+def _fill(
+    store: Store, opened: OpenedManifest, path: Path, file: IO[bytes], tracker: ProgressTracker, stop: StopFlag
+) -> None:
+    download(store, opened, file, tracker, stop)
+    tracker.step("Comparing")
+    with (
+        failed_checks.recording(store, opened.manifest, Depth.RESTORE),
+        database.translate_errors(opened.body.name),
+        contextlib.closing(database.open_copy(path, stop)) as connection,
+    ):
+        connection.drop_modules(None)  # the same check as during the backup
+        database.check_integrity(connection, opened.body.name, quick=True)
+        check_counts(connection, opened)
+
+
+def check_target(path: Path, task: RestoreTask) -> None:
+    """Raise Refused unless the restore may replace `path`."""
+    with database.translate_errors(path):
+        if not path.exists():
+            return
+        if not path.is_file():
+            raise Refused(f"{path} is not a file. Name the database file to restore.", reason=Reason.BAD_SPEC)
+        in_use.require_unused(path)
+        if task.mode == "new" and path.stat().st_size:
+            with database.open_database(path) as connection:
+                if not database.is_empty(connection):
+                    raise Refused(
+                        f"{path} already holds a database. Restore in place, or to another file.",
+                        reason=Reason.TARGET_NOT_EMPTY,
+                    )
+
+
+@contextlib.contextmanager
+def _staging_file(path: Path) -> Iterator[tuple[Path, IO[bytes]]]:
+    """Create a private file beside `path`, and remove those that killed restores left there."""
+    prefix = f".{path.name}.restoring-"
+    with database.translate_errors(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        for leftover in (entry for entry in path.parent.iterdir() if entry.name.startswith(prefix)):
+            with contextlib.suppress(OSError), leftover.open("rb") as file:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # fails while its restore is running
+                leftover.unlink()
+        descriptor, name = tempfile.mkstemp(prefix=prefix, dir=path.parent)
+        try:
+            with os.fdopen(descriptor, "wb") as staged:
+                fcntl.flock(staged, fcntl.LOCK_EX)
+                yield Path(name), staged
+        finally:
+            Path(name).unlink(missing_ok=True)

@@ -1,0 +1,146 @@
+"""Open SQLite databases safely, check their integrity and count their rows."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Literal
+
+import apsw
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.database_url import require_file
+from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.postgres.sql import quote
+from matriarch.sql.sqlite import wal_file
+
+BUSY_TIMEOUT = 30.0  # seconds to wait for another connection's lock
+_STEPS_BETWEEN_POLLS = 100_000  # virtual machine instructions between two polls of the stop flag
+_SHADOW_SUFFIXES = frozenset(
+    ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat")
+)
+
+Check = Literal["integrity_check", "quick_check"]
+
+
+@contextlib.contextmanager
+def translate_errors(what: Path | str) -> Iterator[None]:
+    """Turn SQLite's and the file system's errors into MatriarchError. `what` names the database in the message."""
+    try:
+        yield
+    except apsw.InterruptError:
+        raise Unavailable("The operation was cancelled.", reason=Reason.CANCELLED) from None
+    except apsw.NotADBError:
+        raise Corrupt(
+            f"{what} is not a SQLite database, or it is encrypted or its header is damaged.",
+            reason=Reason.DATABASE_CORRUPT,
+        ) from None
+    except apsw.CorruptError as error:
+        raise _damaged(what, str(error)) from None
+    except (apsw.BusyError, apsw.LockedError):
+        raise Unavailable(
+            f"{what} is locked by another connection. Try again when its transaction has ended.",
+            reason=Reason.SOURCE_UNAVAILABLE,
+        ) from None
+    except (apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError, PermissionError) as error:
+        raise Refused(
+            f"Cannot access {what}: {error}. Check the permissions of the file and its directory; in WAL mode, even "
+            "a reader must be able to create files there.",
+            reason=Reason.PERMISSION_DENIED,
+        ) from None
+    except (apsw.Error, OSError, UnicodeError) as error:
+        if isinstance(error, apsw.FullError) or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT):
+            raise Refused(f"There is not enough free space for {what}.", reason=Reason.NO_ROOM) from None
+        raise Unavailable(f"Cannot use {what}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
+
+
+@contextlib.contextmanager
+def open_database(
+    path: Path, *, write: bool = False, stop: StopFlag | None = None, busy_timeout: float = BUSY_TIMEOUT
+) -> Iterator[apsw.Connection]:
+    """Open an existing database, and close it afterwards. A missing file is never created.
+
+    Errors that leave the block are translated by `translate_errors`. `stop` interrupts running statements.
+    """
+    with translate_errors(path):
+        require_file(path)
+        had_wal = Path(f"{path.resolve()}-wal").exists()
+        # A read-only connection could neither roll back a crashed transaction nor remove the -wal and -shm files
+        # that it creates. SQLite falls back to read-only if the file is write-protected.
+        with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection:
+            connection.set_busy_timeout(round(busy_timeout * 1000))
+            interrupt_on(connection, stop)
+            if not write:
+                connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(had_wal))  # leave the files as they were
+                connection.execute("PRAGMA query_only = ON")
+            yield connection
+
+
+def open_copy(path: Path, stop: StopFlag | None = None, vfs: str | None = None) -> apsw.Connection:
+    """Open a private copy for reading. The connection takes no locks and creates no -wal or -shm file."""
+    flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+    connection = apsw.Connection(f"{path.absolute().as_uri()}?immutable=1", flags=flags, vfs=vfs)
+    interrupt_on(connection, stop)
+    return connection
+
+
+def interrupt_on(connection: apsw.Connection, stop: StopFlag | None) -> None:
+    if stop is not None:
+        connection.set_progress_handler(stop.is_set, _STEPS_BETWEEN_POLLS)
+
+
+def is_empty(connection: apsw.Connection) -> bool:
+    return not connection.execute("SELECT count(*) FROM sqlite_schema").get
+
+
+def table_names(connection: apsw.Connection) -> list[str]:
+    """Return the user's tables, without SQLite's own, virtual tables, and the shadow tables of FTS and R*Tree."""
+    tables = list(connection.execute("SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'"))
+    shadows = {f"{name}_{suffix}" for name, root in tables if not root for suffix in _SHADOW_SUFFIXES}
+    return sorted(name for name, root in tables if root and name not in shadows and not name.startswith("sqlite_"))
+
+
+def row_counts(connection: apsw.Connection) -> dict[str, int]:
+    """Count the rows of each of `table_names`. A table that needs the application's own collation is omitted."""
+    counts = {}
+    for name in table_names(connection):
+        with contextlib.suppress(apsw.SQLError):
+            counts[name] = connection.execute(f"SELECT count(*) FROM {quote(name)} NOT INDEXED").get  # noqa: S608
+    return counts
+
+
+def check_integrity(connection: apsw.Connection, what: Path | str, *, quick: bool = False) -> Check | None:
+    """Check the database, and return the name of the check that ran. Raises Corrupt (DatabaseCorrupt).
+
+    `quick_check` reads every page; `integrity_check` also compares each index with its table. A schema that uses the
+    application's own functions or collations may allow only the first, or neither, in which case None is returned.
+    """
+    checks: tuple[Check, ...] = ("quick_check",) if quick else ("integrity_check", "quick_check")
+    for check in checks:
+        try:
+            faults = [fault for (fault,) in connection.execute(f"PRAGMA {check}(3)")]
+        except apsw.SQLError:
+            continue
+        except apsw.CorruptError as error:
+            faults = [str(error)]
+        if faults != ["ok"]:
+            raise _damaged(what, "; ".join(faults))
+        return check
+    return None
+
+
+def check_length(connection: apsw.Connection, path: Path) -> None:
+    """Raise Corrupt if the file is truncated: SQLite reads the missing part as zeros. Needs a read transaction."""
+    size, page_size = path.stat().st_size, connection.pragma("page_size")
+    missing = range(size // page_size + 1, connection.pragma("page_count") + 1)
+    # The file lacks pages until a checkpoint has copied them from the WAL, and one may be running.
+    if missing and not wal_file.holds_pages(path, missing, page_size) and path.stat().st_size == size:
+        raise _damaged(path, "the file is truncated")
+
+
+def _damaged(what: Path | str, fault: str) -> Corrupt:
+    fault = " ".join(fault.replace("*** in database main ***", "").split())[:300]
+    return Corrupt(f"{what} is damaged ({fault}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT)

@@ -1,0 +1,109 @@
+"""Find a transaction in the WAL: its commit, the blocks that it wrote, and which row version replaced which."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections import defaultdict
+from dataclasses import dataclass
+from functools import lru_cache
+from pathlib import Path
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.postgres.timeline import WalPosition, canonical
+from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd
+from matriarch.undo.wal import ArchivedWal
+
+_GROUP = 8  # blocks for each byte of a BlockSet, which makes 16 MiB for a terabyte
+
+
+class BlockSet:
+    def __init__(self) -> None:
+        self._groups = bytearray()
+
+    def add(self, block: int) -> None:
+        if (group := block // _GROUP) >= len(self._groups):
+            self._groups += bytes(group + 1 - len(self._groups))
+        self._groups[group] = 1
+
+    def __contains__(self, block: int) -> bool:
+        return block // _GROUP < len(self._groups) and bool(self._groups[block // _GROUP])
+
+    def multirange(self) -> str:
+        """Return an int8multirange that contains the blocks, and some of their neighbours."""
+        runs = re.finditer(b"\x01+", self._groups)
+        return "{" + ",".join(f"[{run.start() * _GROUP},{run.end() * _GROUP})" for run in runs) + "}"
+
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    xid: int
+    commit: TransactionEnd
+    position: WalPosition  # inside the commit record
+    blocks: dict[tuple[int, int], BlockSet]  # by database OID and file number
+    links: Path
+    """COPY text in WAL order: a file number, the old TID and the new TID. The halves of a move lack one TID each."""
+
+    @property
+    def database(self) -> int:
+        return max((database for database, _ in self.blocks), default=0)
+
+
+def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
+    """Raises Refused unless the archive has all WAL from the transaction's first write to its commit."""
+    if (horizon := wal.horizon_before(xid)) is None:
+        raise Refused(
+            f"Transaction {xid} may have begun before {wal.name(min(wal.stored))}, the oldest archived WAL. Use "
+            "`matriarch restore --table` with a backup from before its commit.",
+            reason=Reason.TARGET_TOO_EARLY,
+        )
+    commit = _find_commit(wal, xid, horizon.lsn)
+
+    @lru_cache(maxsize=1024)
+    def is_own(other: int) -> bool:
+        own = commit.subtransactions  # in the order of their assignment, which may wrap around
+        index = bisect_left(own, (other - xid) % XID_WRAP, key=lambda each: (each - xid) % XID_WRAP)
+        return other == commit.xid or (index < len(own) and own[index] == other)
+
+    blocks: dict[tuple[int, int], BlockSet] = defaultdict(BlockSet)
+    has_moves = False
+    with (folder / "links").open("wb") as links:
+        for record in wal.read(horizon.lsn, commit.lsn // SEGMENT_SIZE + 1, rows=True):
+            if not isinstance(record, RowChange) or not is_own(record.xid):
+                continue
+            written, fields = blocks[record.relation], record.fields
+            file, block = fields.group("file", "block")
+            written.add(int(block))
+            if record.kind == "update":
+                old_block = fields["old_block"] or block
+                written.add(int(old_block))
+                links.write(b"%b\t(%b,%b)\t(%b,%b)\n" % (file, old_block, fields["old_item"], block, fields["item"]))
+            elif record.kind == "move":
+                has_moves = True
+                links.write(b"%b\t(%b,%b)\t\\N\n" % (file, block, fields["item"]))
+            elif record.kind == "insert" and has_moves:
+                links.write(b"%b\t\\N\t(%b,%b)\n" % (file, block, fields["item"]))
+    position = canonical(WalPosition(wal.live.timeline, commit.lsn + 1), wal.live.history)
+    return Footprint(xid, commit, position, dict(blocks), folder / "links")
+
+
+def _find_commit(wal: ArchivedWal, xid: int, start: int) -> TransactionEnd:
+    for record in wal.read(start):
+        if not isinstance(record, TransactionEnd) or not record.is_commit:
+            continue
+        if record.xid == xid % XID_WRAP:
+            return record
+        if xid % XID_WRAP in record.subtransactions:
+            whole = wal.full_xid(record.xid)
+            raise Refused(
+                f"{xid} is a subtransaction. To undo the whole transaction, use --transaction {whole}.",
+                reason=Reason.BAD_SPEC,
+            )
+    missing = wal.first_missing(start // SEGMENT_SIZE)
+    advice = "Use `matriarch restore --table` with an earlier target" if missing < wal.last else "Check WAL archiving"
+    raise Refused(
+        f"The archive lacks {wal.name(missing)}, and transaction {xid} did not commit before it. {advice}.",
+        reason=Reason.WAL_MISSING,
+    )

@@ -1,0 +1,90 @@
+"""The Job handler of `matriarch undo NAME`. Its result has only names and counts; rows go to the waiting command."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+
+import asyncpg
+
+from matriarch.backup.postgresql.tables.job_handlers import live_server, recovery_source
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.jsonclass import encode
+from matriarch.common.reasons import Reason
+from matriarch.jobs.live_spec import REPORT_PORT, UndoReport, UndoTask
+from matriarch.jobs.report_server import report_server
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
+from matriarch.reports.undo import CONFLICT_KINDS, TableChanges, TransactionList, UndoResult, summarize
+from matriarch.undo.run import UndoRequest, list_transactions, undo
+
+_LISTED = 5  # entries of each list in a message
+
+
+async def run_undo(job: Job, task: UndoTask) -> Result:
+    try:
+        return await _run_and_report(job, task)
+    except Refused as error:  # the runner would retry a reason that it does not know, such as NotFound
+        return Result(ok=False, task="undo", reason=error.reason, message=str(error))
+
+
+async def _run_and_report(job: Job, task: UndoTask) -> Result:
+    if task.report_token_sha256 is None:
+        report = await _run(job, task, samples=0)
+    else:
+        async with report_server(task.report_token_sha256, REPORT_PORT) as deliver:
+            report = await _run(job, task, samples=task.limit)
+            await deliver(json.dumps(encode(report)))
+    if report.result is not None:
+        return _undo_result(report.result)
+    assert report.listing is not None
+    return _list_result(report.listing)
+
+
+async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
+    live, source = live_server(job), recovery_source(job, task)
+    try:
+        if task.transaction is None:
+            since = datetime.fromisoformat(task.since)
+            return UndoReport(listing=await list_transactions(live, source, since, limit=task.limit))
+        request = UndoRequest(
+            transaction=task.transaction,
+            apply=task.apply,
+            skip_conflicts=task.skip_conflicts,
+            skip_tables=task.skip_tables,
+            samples=samples,
+        )
+        result, rows = await undo(live, source, request)
+    except asyncpg.PostgresError as error:  # the runner would log its text, which can quote a row
+        raise Unavailable(f"PostgreSQL reported {type(error).__name__}.", reason=Reason.INTERNAL) from None
+    return UndoReport(result=result, samples=rows)
+
+
+def _list_result(listing: TransactionList) -> Result:
+    entries = [f"{each.id} at {each.committed} ({_changes(each.tables)})" for each in listing.transactions]
+    message = f"Largest transactions: {_first(entries)}."
+    return Result(ok=True, task="undo", reason=Reason.COMPLETED, message=message, warnings=listing.warnings)
+
+
+def _undo_result(result: UndoResult) -> Result:
+    message = summarize(result)
+    if result.tables:
+        message += f" Its changes: {_changes(result.tables)}."
+    if conflicts := [f"{each.table}: {each.rows} ({CONFLICT_KINDS[each.kind]})" for each in result.conflicts]:
+        message += f" Conflicts: {_first(conflicts)}."
+    ok = result.outcome != "Conflicts"
+    reason = Reason.COMPLETED if ok else "UndoConflicts"
+    return Result(ok=ok, task="undo", reason=reason, message=message, warnings=result.warnings)
+
+
+def _changes(tables: Sequence[TableChanges]) -> str:
+    verbs = ("inserted", "updated", "deleted")
+    return _first(
+        [f"{each.table}: {rows} {verb}" for each in tables for verb in verbs if (rows := getattr(each, verb))]
+    )
+
+
+def _first(entries: Sequence[str]) -> str:
+    more = f" and {len(entries) - _LISTED} more" if len(entries) > _LISTED else ""
+    return ", ".join(entries[:_LISTED]) + more or "none"

@@ -1,0 +1,59 @@
+"""Read from the WAL which of a transaction's row versions have been updated or deleted since its commit."""
+
+from __future__ import annotations
+
+import tempfile
+from copy import deepcopy
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.common.cancellation import in_thread
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.sql.server import Session
+from matriarch.undo import live
+from matriarch.undo.footprint import Footprint
+from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd
+from matriarch.undo.wal import ArchivedWal
+
+_TABLES = """
+    CREATE TEMP TABLE undo_later (n bigint, xid xid8, kind text, file oid, old tid, new tid);
+    CREATE TEMP TABLE undo_reversals (xid xid8);
+    GRANT SELECT ON undo_later, undo_reversals TO PUBLIC  -- They have no row values.
+"""
+
+
+async def load_later_writes(session: Session, source: RecoverySource, footprint: Footprint, folder: Path) -> str:
+    """Fill two temporary tables. Return the name of the first missing WAL segment, or "" if there is no gap.
+
+    `undo_later` has the writes in WAL order, including aborted ones. `undo_reversals` has the transactions and
+    subtransactions that are undos or have been undone, whose deleted rows may be back.
+    """
+    source.tracker.step("Searching")
+    newest, facts = await live.archive_current_wal(session), await live.read_live_facts(session)
+    reversals = {xid % XID_WRAP for xid in await live.undos_and_undone(session)}
+    await session.execute(_TABLES)
+    with tempfile.TemporaryDirectory(dir=folder) as own:
+        wal = await in_thread(lambda: ArchivedWal(source, facts, Path(own)))
+        await in_thread(lambda: _write_files(wal, footprint, reversals, Path(own)))
+        for name in ("undo_later", "undo_reversals"):
+            await session.copy_to_table(name, source=Path(own, name))
+    await session.execute("CREATE INDEX ON undo_later (file, old, n)")
+    missing = wal.first_missing(footprint.commit.lsn // SEGMENT_SIZE)
+    return wal.name(missing) if missing <= newest else ""
+
+
+def _write_files(wal: ArchivedWal, footprint: Footprint, reversals: set[int], folder: Path) -> None:
+    followed = deepcopy(footprint.blocks)
+    with (folder / "undo_later").open("wb") as writes, (folder / "undo_reversals").open("w") as xids:
+        for number, record in enumerate(wal.read(footprint.commit.lsn, rows=True), 1):
+            if isinstance(record, TransactionEnd) and record.xid in reversals:
+                xids.writelines(f"{wal.full_xid(xid)}\n" for xid in (record.xid, *record.subtransactions))
+            if not isinstance(record, RowChange) or record.kind in ("insert", "copy"):
+                continue
+            fields, is_update = record.fields, record.kind == "update"
+            at = fields.group("block", "item")
+            old = (fields["old_block"] or at[0], fields["old_item"]) if is_update else at
+            if int(old[0]) in followed.get(record.relation, ()):
+                followed[record.relation].add(int(at[0]))
+                head = b"%d\t%d\t%b\t%b" % (number, wal.full_xid(record.xid), record.kind.encode(), fields["file"])
+                writes.write(b"%b\t(%b,%b)\t%b\n" % (head, *old, b"(%b,%b)" % at if is_update else b"\\N"))

@@ -1,0 +1,97 @@
+# ruff: noqa: S608 - names are quoted by PostgreSQL
+"""Count the planned rows and their conflicts, and pick the rows to show."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from matriarch.reports.undo import ConflictCount, RowSample, TableChanges, UndoResult
+from matriarch.sql.server import Session
+from matriarch.undo.revert.plan import LiveTable, fields
+
+_SHOWN = 200  # characters of a value
+_SEQUENCES = """
+    SELECT quote_ident(attname), seqrelid::regclass::text, coalesce(pg_sequence_last_value(seqrelid), seqstart - 1)
+    FROM pg_depend JOIN pg_sequence ON seqrelid = objid
+    JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1 AND seqincrement > 0
+      AND atttypid = ANY ('{int2,int4,int8}'::regtype[])
+"""
+_UPDATE_TRIGGERS = """
+    SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
+    WHERE tgrelid = ANY ($1) AND tgenabled IN ('O', 'A') AND tgtype & 19 = 19  -- BEFORE UPDATE FOR EACH ROW
+"""
+
+
+async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> UndoResult:
+    name = table.root.name
+    ((total, inserted, deleted, reverted, unchanged),) = await session.fetch(f"""
+        SELECT count(*), count(*) - count(old_rel), count(*) - count(new_rel),
+               count(action) FILTER (WHERE skips_row IS NOT TRUE), count(*) FILTER (WHERE num_nulls(action, kind) = 2)
+        FROM {table.plan} LEFT JOIN undo_conflicts USING (id)""")
+    changes = TableChanges(table=name, inserted=inserted, updated=total - inserted - deleted, deleted=deleted)
+    conflicts = await session.fetch(f"""
+        SELECT kind, subject, count(*) AS rows FROM {table.plan} JOIN undo_conflicts USING (id)
+        GROUP BY 1, 2 ORDER BY 1, 2""")
+    return replace(
+        result,
+        tables=(*result.tables, changes),
+        reverted=result.reverted + reverted,
+        unchanged=result.unchanged + unchanged,
+        conflicts=(*result.conflicts, *(ConflictCount(table=name, **row) for row in conflicts)),
+        warnings=(*result.warnings, *await _warnings(session, table)),
+    )
+
+
+async def _warnings(session: Session, table: LiveTable) -> list[str]:
+    name = table.root.name
+    warnings = [
+        f"The sequence {sequence} is behind the old values of {name}.{column}. Advance it with setval."
+        for column, sequence, last in await session.fetch(_SEQUENCES, table.root.oid)
+        if await session.fetchval(f"SELECT max((target).{column}) > {last} FROM {table.plan} WHERE action = 'insert'")
+    ]
+    if any(leaf.is_rewritten for leaf in table.leaves):
+        warnings.append(
+            f"{name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, and "
+            "old values return without any conversion."
+        )
+    triggers = await session.fetchval(_UPDATE_TRIGGERS, [leaf.relation.oid for leaf in table.leaves])
+    merged = f"SELECT count(action) FROM {table.plan} WHERE NOT record_image_eq(target, old)"
+    if triggers and (count := await session.fetchval(merged)):
+        warnings.append(
+            f"Rows of {name} that combine old values with later edits: {count}. Its triggers ({triggers}) do not "
+            "fire, so update these rows afterwards if a trigger derives one column from others."
+        )
+    return warnings
+
+
+async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int) -> tuple[RowSample, ...]:
+    """Return up to `limit` conflicts, and about as many other rows, which are spread over the tables."""
+    conflicts: list[RowSample] = []
+    others: list[RowSample] = []
+    for table in tables:
+        conflicts += await _samples(session, table, "kind IS NOT NULL", limit - len(conflicts))
+        others += await _samples(session, table, "kind IS NULL AND action IS NOT NULL", -(-limit // len(tables)))
+    return (*conflicts, *others)
+
+
+async def _samples(session: Session, table: LiveTable, condition: str, limit: int) -> list[RowSample]:
+    def texts(row: str) -> str:
+        values = ", ".join(
+            f"CASE WHEN num_nulls({value}) = 0 THEN left(format('%s', {value}), {_SHOWN}) END"
+            for value in fields(f"({row})", table.names)
+        )
+        return f"CASE WHEN num_nulls({row}) = 0 THEN ARRAY[{values}] END"
+
+    rows = await session.fetch(f"""
+        SELECT {texts("old")}, {texts("new")}, {texts("live")}, reverts || edited, kind, subject
+        FROM {table.plan} LEFT JOIN undo_conflicts USING (id) WHERE {condition} LIMIT {limit:d}""")
+    samples, names = [], table.names
+    for old, new, live, changed, kind, subject in rows:
+        shown = sorted(position - 1 for position in changed) if old and new else range(len(names))
+        before, after, now = ({names[n]: row[n] for n in shown} if row else None for row in (old, new, live))
+        key = {name: (old or new)[names.index(name)] for name in table.leaves[0].key.expressions}
+        sample = RowSample(table=table.root.name, key=key, before=before, after=after, now=now)
+        samples.append(replace(sample, conflict=kind, subject=subject) if kind else sample)
+    return samples

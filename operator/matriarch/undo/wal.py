@@ -1,0 +1,157 @@
+"""Read the archived WAL of the live server's history with pg_waldump, a few segments at a time. All calls block."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import threading
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.restorable import read_archive
+from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.recovery_window import timeline_at
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
+from matriarch.repository.ownership import OWNER
+from matriarch.undo.live import LiveFacts
+from matriarch.undo.records import Record, XidHorizon, full_xid, parse_record, record_lsn
+
+_BATCH = 8  # segments for one run of pg_waldump
+_CACHED = 16  # segments kept on disk
+_DUMP_TIMEOUT = 900.0  # seconds for one batch
+
+
+class ArchivedWal:
+    """The archive without abandoned timelines. `stored` maps segment numbers, in order, to their time of archiving."""
+
+    def __init__(self, source: RecoverySource, live: LiveFacts, folder: Path) -> None:
+        store = source.open()
+        store.check()
+        if store.size(OWNER) is not None and (owner := system_of(store)) != live.system:
+            raise Refused(
+                f"{store.address} belongs to another cluster: its system identifier is {owner}, and the server's is "
+                f"{live.system}. Give the store that this server archives to.",
+                reason=Reason.PREFIX_OWNED_BY_ANOTHER,
+            )
+        self._begins = [(live.history[0].parent if live.history else live.timeline, 0)]
+        self._begins += [(switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in live.history]
+        whole, timelines = read_archive(store, source.keys, live.system), dict(self._begins)
+        self.archive = replace(
+            whole,
+            histories={t: history for t, history in whole.histories.items() if t in timelines},
+            unread={t: error for t, error in whole.unread.items() if t in timelines},
+            segments={(t, n): time for (t, n), time in whole.segments.items() if t == timeline_at(self._begins, n)},
+        )
+        self.stored = dict(sorted((number, time) for (_, number), time in self.archive.segments.items()))
+        if not self.stored:
+            raise Refused(
+                f"{store.address} has no WAL archive of this server, which undo needs. `matriarch restore --table` "
+                "also works with other backups.",
+                reason=Reason.WAL_MISSING,
+            )
+        if tool_version("pg_waldump", live.major)[0] != live.major:
+            raise Refused(
+                f"Undo needs the server programs of PostgreSQL {live.major}. Run it in the cluster's image.",
+                reason=Reason.VERSION_UNSUPPORTED,
+            )
+        self.live, self.last = live, max(self.stored)
+        self._source, self._folder, self._repository = source, folder, source.open_wal(live.system)
+        self._cached: dict[int, Path] = {}
+
+    def name(self, number: int) -> str:
+        return segment_name(timeline_at(self._begins, number), number * SEGMENT_SIZE)
+
+    def full_xid(self, xid: int) -> int:
+        return full_xid(xid, self.live.next_xid)
+
+    def first_missing(self, number: int) -> int:
+        """Return the first segment from `number` onward that is not archived."""
+        while number in self.stored:
+            number += 1
+        return number
+
+    def read(self, start: int, until: int | None = None, *, rows: bool = False) -> Iterator[Record]:
+        """Yield the records from the LSN `start` up to the segment `until`, a gap, or the end of the archive."""
+        end, size, is_resumed = start // SEGMENT_SIZE, 1, False
+        limit = min(self.first_missing(end), until or self.last + 1)
+        while end < limit:
+            end, size = min(end + size, limit), min(2 * size, _BATCH)
+            # A record can span batches, so each batch starts again at the last record of the previous one.
+            lines, last = self._dump(start, end, rows=rows), b""
+            if is_resumed:
+                next(lines, None)
+            for line in lines:
+                if line.startswith(b"rmgr: "):
+                    last = line
+                if (record := parse_record(line)) is not None:
+                    yield record
+            if (lsn := record_lsn(last)) is not None:
+                start, is_resumed = lsn, True
+
+    def first_horizon(self, number: int, until: int) -> XidHorizon | None:
+        records = self.read(number * SEGMENT_SIZE, until)
+        return next((record for record in records if isinstance(record, XidHorizon)), None)
+
+    def horizon_before(self, xid: int) -> XidHorizon | None:
+        """Return a position shortly before the transaction began, or None if the archive begins too late.
+
+        Mistakes are usually recent, so the search goes back in growing steps before it bisects.
+        """
+        numbers = list(self.stored)
+        low, high, step, best = 0, len(numbers), 1, None
+        while low < high:
+            middle, step = max((low + high) // 2, high - step), 2 * step
+            found, index = None, middle
+            while found is None and index < high:  # once for each run of segments between gaps
+                found = self.first_horizon(numbers[index], numbers[high - 1] + 1)
+                index += self.first_missing(numbers[index]) - numbers[index]
+            if found is None or self.full_xid(found.next_xid) > xid:
+                high = middle
+            else:
+                best, low = found, numbers.index(found.lsn // SEGMENT_SIZE) + 1
+        return best
+
+    def _download(self, numbers: range) -> None:
+        for number in [n for n in self._cached if n not in numbers][: -(_CACHED - _BATCH)]:
+            self._cached.pop(number).unlink()
+        for number in numbers:
+            self._source.stop.check()
+            if number in self._cached:
+                continue
+            if (data := self._repository.get(WalName(self.name(number), "segment"))) is None:
+                raise Refused(f"{self.name(number)} has left the archive meanwhile.", reason=Reason.WAL_MISSING)
+            # pg_waldump reads only one timeline, so every segment gets its name on timeline 1.
+            self._cached[number] = self._folder / segment_name(1, number * SEGMENT_SIZE)
+            self._cached[number].write_bytes(data)
+            self._source.tracker.count(SEGMENT_SIZE)
+
+    def _dump(self, start: int, end: int, *, rows: bool) -> Iterator[bytes]:
+        self._download(range(start // SEGMENT_SIZE, end))
+        managers = ("Transaction", "Standby", "XLOG", *(("Heap", "Heap2") if rows else ()))
+        command = [find_tool("pg_waldump", self.live.major), f"--path={self._folder}", f"--start={format_lsn(start)}"]
+        command += [f"--end={format_lsn(end * SEGMENT_SIZE)}", *(f"--rmgr={name}" for name in managers)]
+        environment, pipe = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC"}, subprocess.PIPE
+        with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe) as process:
+            assert process.stdout is not None
+            timer = threading.Timer(_DUMP_TIMEOUT, process.kill)
+            timer.daemon = True
+            timer.start()
+            try:
+                yield from process.stdout
+                complaint = " ".join(process.communicate()[1].decode(errors="replace").split())[-300:]
+            finally:
+                timer.cancel()
+                process.kill()
+        self._source.stop.check()
+        is_inside_record = start % SEGMENT_SIZE == 0 and "could not find a valid record" in complaint
+        if process.returncode != 0 and not is_inside_record:
+            raise Corrupt(
+                f"pg_waldump cannot read the WAL after {format_lsn(start)}: {complaint or 'it was killed'}",
+                reason=Reason.OBJECT_CORRUPT,
+            )

@@ -1,0 +1,43 @@
+"""A drill that is told to stop, in whatever moment, is thrown away before its process may end."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from matriarch.backup.postgresql.drill import run as module
+from matriarch.common.cancellation import StopFlag
+
+
+def left(folder: Path) -> list[str]:
+    return [path.name for path in folder.iterdir()]
+
+
+async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    begun, original = asyncio.Event(), module.remove_server
+    loop = asyncio.get_running_loop()
+
+    def throw_away(place: Any) -> None:
+        loop.call_soon_threadsafe(begun.set)
+        time.sleep(0.3)
+        original(place)
+
+    async def done(*_: object) -> None: ...
+
+    monkeypatch.setattr(module, "remove_server", throw_away)
+    monkeypatch.setattr(module, "_drill", done)
+    task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0))
+    nothing = cast("Any", None)
+    running = asyncio.ensure_future(module.drill(nothing, task, nothing, (), module.Clock(), StopFlag()))
+    await begun.wait()
+    running.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    assert left(tmp_path) == []

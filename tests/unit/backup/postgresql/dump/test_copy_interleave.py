@@ -1,0 +1,102 @@
+"""Whatever order the rows of several tables come in, the text is each of them whole, in pieces that psql can read."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import defaultdict
+from itertools import chain
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from matriarch.backup.postgresql.dump import copy_interleave
+from matriarch.backup.postgresql.dump.copy_interleave import InterleavedWriter, TableRows
+
+_PIECE = re.compile(rb"COPY (\w+) FROM stdin;\n((?:[^\\\n]*\n)*)\\\.\n\n\n")
+
+
+@pytest.fixture(autouse=True)
+def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(copy_interleave, "PIECE", 20)
+
+
+def read(text: bytes) -> dict[str, bytes]:
+    """As psql would: nothing but whole pieces, one behind the other."""
+    found: defaultdict[str, bytes] = defaultdict(bytes)
+    at = 0
+    while at < len(text):
+        piece = _PIECE.match(text, at)
+        assert piece is not None, text[at : at + 80]
+        found[piece[1].decode()] += piece[2]
+        at = piece.end()
+    return dict(found)
+
+
+def write(wanted: dict[str, list[bytes]]) -> tuple[bytes, InterleavedWriter]:
+    """Each table by a thread of its own; pieces are as long as they come."""
+    taken: list[bytes] = []
+    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
+    begin = threading.Barrier(len(wanted))
+
+    def one(name: str, pieces: list[bytes]) -> None:
+        begin.wait(10)
+        with TableRows(text, name) as rows:
+            for piece in pieces:
+                rows.take(memoryview(piece))
+            rows.finish()
+
+    threads = [threading.Thread(target=one, args=item) for item in wanted.items()]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(10)
+        assert not thread.is_alive()
+    return b"".join(taken), text
+
+
+# A row that is larger than what is passed on at once comes in several pieces, of which the last ends its line.
+_ROWS = st.lists(st.binary(max_size=30).map(lambda b: b.hex().encode() + b"\n"), min_size=1, max_size=4).map(b"".join)
+_LARGE = st.lists(st.binary(min_size=20, max_size=40).map(lambda b: b.hex().encode()), min_size=1, max_size=3).map(
+    lambda parts: [*parts, b"end\n"]
+)
+_TABLE = st.lists(_ROWS.map(lambda rows: [rows]) | _LARGE, max_size=6).map(
+    lambda pieces: list(chain.from_iterable(pieces))
+)
+
+
+@given(st.lists(_TABLE, min_size=1, max_size=3))
+def test_each_table_is_whole(tables: list[list[bytes]]) -> None:
+    wanted = {f"t{number}": pieces for number, pieces in enumerate(tables)}
+    text, written = write(wanted)
+    assert read(text) == {name: b"".join(pieces) for name, pieces in wanted.items()}
+    assert len(text) == written.size + sum(len(piece) for pieces in tables for piece in pieces)
+
+
+def test_an_empty_table_is_in_the_text() -> None:
+    assert write({"t": []})[0] == b"COPY t FROM stdin;\n\\.\n\n\n"
+
+
+def test_whoever_fails_within_a_large_row_gives_the_turn_back() -> None:
+    text = InterleavedWriter(lambda piece: None)
+
+    def begin() -> None:
+        with TableRows(text, "t") as rows:
+            rows.take(memoryview(b"x" * 30))
+            assert text.lock.locked()
+            raise ConnectionError
+
+    with pytest.raises(ConnectionError):
+        begin()
+    assert not text.lock.locked()
+
+
+def test_a_row_without_an_end_holds_up_nobody() -> None:
+    taken: list[bytes] = []
+    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
+    with TableRows(text, "t") as rows:
+        rows.take(memoryview(b"x" * 30))
+        rows.finish()
+    assert not text.lock.locked()
+    assert taken[-1] == b"\\.\n\n\n"

@@ -1,0 +1,48 @@
+"""What each pg_dump is told to write, and what its last words mean to the caller."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.backup.postgresql.dump import sql_dump
+from matriarch.backup.postgresql.dump.large_tables import LargeTable
+from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
+from matriarch.common.errors import Refused, Unavailable
+
+
+def apart(schema: str, name: str) -> LargeTable:
+    return LargeTable(DumpedTable(schema, name, ("i",), unlogged=False), ("i",))
+
+
+def test_one_writes_all_where_no_table_is_apart() -> None:
+    assert sql_dump._dump_options([]) == [[]]
+
+
+def test_two_write_every_section_once_and_no_rows_that_are_apart() -> None:
+    first, second = sql_dump._dump_options([apart("public", "a"), apart("S", 'b"*')])
+    sections = [word for word in (*first, *second) if word.startswith("--section=")]
+    assert sorted(sections) == ["--section=data", "--section=post-data", "--section=pre-data"]
+    assert second == ["--section=post-data"]
+    assert [w for w in first if "exclude" in w] == [
+        '--exclude-table-data="public"."a"',
+        '--exclude-table-data="S"."b""*"',
+    ]
+
+
+@pytest.mark.parametrize(
+    ("said", "reason"),
+    [
+        ("pg_dump: error: permission denied for large object 16400", "PermissionDenied"),
+        ("pg_dump: error: query would be affected by row-level security policy for table t", "PermissionDenied"),
+        ("pg_dump: error: aborting because of server version mismatch", "VersionUnsupported"),
+        ("FATAL:  terminating connection due to conflict with recovery", "SourceChanged"),
+        ('ERROR:  relation "t" does not exist', "SourceChanged"),
+        ("pg_dump: error: canceling statement due to lock timeout", "SourceChanged"),
+        ("pg_dump: error: unrecognized section name", "DumpFailed"),
+    ],
+)
+def test_what_its_last_words_mean(said: str, reason: str) -> None:
+    error = sql_dump._explain(said)
+    assert isinstance(error, Refused | Unavailable)
+    assert error.reason == reason
+    assert said in str(error)

@@ -1,0 +1,64 @@
+"""Which search path a restored database's rows are loaded by, and that nothing else is."""
+
+from __future__ import annotations
+
+import pytest
+
+from matriarch.backup.postgresql.load.search_path import combine_search_paths, rewrite_for_rows
+from matriarch.repository.manifest_body import Properties, Setting
+
+
+@pytest.mark.parametrize(
+    ("settings", "of_role", "of_all", "path"),
+    [
+        ((), None, None, 'pg_catalog, "app", public'),
+        (((None, "shop, public"),), None, "all", 'pg_catalog, shop, public, all, "app", public'),
+        (
+            ((None, "shop"), ("app", '"$user", "a, b"'), ("other", "theirs")),
+            "role",
+            "all",
+            'pg_catalog, "app", "a, b", role, shop, all, "app", public',
+        ),
+        (((None, ""),), None, "all", 'pg_catalog, all, "app", public'),
+        (((None, "shop"),), '"$user", own', None, 'pg_catalog, "app", own, shop, "app", public'),
+        ((), None, '"$user", public', 'pg_catalog, "app", public'),
+    ],
+)
+def test_the_path_of_the_owner(
+    settings: tuple[tuple[str | None, str], ...], of_role: str | None, of_all: str | None, path: str
+) -> None:
+    said = tuple(Setting(role=role, name="search_path", value=value) for role, value in settings)
+    properties = Properties(
+        owner="app", encoding="UTF8", provider="c", collate="C", ctype="C", locale=None, icu_rules=None,
+        connection_limit=-1, comment=None, grants=None, settings=(Setting(role=None, name="jit", value="off"), *said),
+    )  # fmt: skip
+    assert combine_search_paths(properties, of_role, of_all) == path
+
+
+DUMP = b"""SELECT pg_catalog.set_config('search_path', '', false);
+CREATE FUNCTION public.f() RETURNS text LANGUAGE sql AS $$
+COPY public.t (i) FROM stdin;
+$$;
+CREATE TABLE public.t (i integer);
+"""
+ROWS = b"COPY public.t (i) FROM stdin;\n" + b"1\n" * 5000 + b"\\.\n"
+
+
+@pytest.mark.parametrize("size", [1, 7, 100, 1 << 20])
+def test_only_rows_are_loaded_by_it(size: int) -> None:
+    text = DUMP + ROWS + DUMP
+    pieces = (memoryview(text[at : at + size]) for at in range(0, len(text), size))
+    assert (
+        b"".join(rewrite_for_rows(pieces)) == DUMP + b"RESET search_path;\n" + ROWS + b"SET search_path = '';\n" + DUMP
+    )
+
+
+def test_a_setting_that_older_servers_do_not_know_is_left_out() -> None:
+    text = b"SET lock_timeout = 0;\n-- of pg_dump 17\nSET transaction_timeout = 0;\n"
+    assert b"".join(rewrite_for_rows(iter([memoryview(text + DUMP)]))) == b"SET lock_timeout = 0;\n" + DUMP
+
+
+def test_a_dump_that_is_not_understood_is_loaded_as_it_is() -> None:
+    odd = b"SELECT /* ' */ 1;\n"
+    text = DUMP + odd + ROWS
+    assert b"".join(rewrite_for_rows(memoryview(text[at : at + 50]) for at in range(0, len(text), 50))) == text

@@ -1,0 +1,31 @@
+"""pg_amcheck has nothing to say of what is well, however long that takes."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from matriarch.backup.postgresql import subprocesses
+from matriarch.backup.postgresql.amcheck import amcheck
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Unavailable
+
+
+async def test_silence_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tool = tmp_path / "pg_amcheck"
+    tool.write_text("#!/bin/sh\nsleep 1\n")
+    tool.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr(subprocesses, "STALL", 0.1)
+    await amcheck([], os.environ, "app", StopFlag())
+
+
+async def test_a_killed_check_is_no_fault_of_the_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tool = tmp_path / "pg_amcheck"
+    tool.write_text("#!/bin/sh\nkill -9 $$\n")
+    tool.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with pytest.raises(Unavailable):
+        await amcheck([], os.environ, "app", StopFlag())
