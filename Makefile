@@ -98,7 +98,7 @@ test: ## static checks, set-up and the core tests, within 30 minutes; uses its o
 	@dev/setup.sh $(TEST_SETUP)
 	@$(PYTHON_ENV) -m dev.testing test
 
-test-area: ## the other tests, by area: AREA="failover gcs", ARGS="-k lease" for pytest; without AREA it lists the areas
+test-area: ## the other tests, by area: AREA="agent backup", ARGS="-k lease" for pytest; without AREA it lists the areas
 	@dev/setup.sh $(TEST_SETUP)
 	@$(PYTHON_ENV) -m dev.testing area $(AREA) -- $(ARGS)
 

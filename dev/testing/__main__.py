@@ -5,7 +5,7 @@
     test                            static checks, then the core tests
     area NAME... [-- PYTEST_ARGS]   the named areas
     long                            `test`, then every area
-    recent                          after `test`: the areas that recent commits affect, then the others in rotation
+    recent                          after `test`: test folders until the deadline, those of recent commits first
 
 TEST_DEADLINE (seconds since the epoch) stops the run at that time. KEEP=1 leaves the tests' Kubernetes running.
 Without root on Linux, tests that need it are left out and listed. If CI is set, such a run is refused instead.
@@ -80,11 +80,15 @@ def run_recent(runner: Runner, areas: Sequence[Area]) -> Summary:
     saved = runner.reports / CORE_SUMMARY
     if not saved.exists():
         raise DevError(f"{saved} is missing; run `make test` first")
-    importers = read_importers(runner.project, list_files(runner.project))
-    ordered = ci.order_areas(areas, ci.recent_changes(runner.project), importers, ci.rotation_seed(runner.project))
-    print(f"order of the areas: {', '.join(area.name for area in ordered)}", flush=True)
-    core = Summary(**json.loads(saved.read_text()))
-    return core + ci.run_until_deadline(ordered, lambda area: run_areas(runner, [area]), runner.deadline)
+    files, changes = list_files(runner.project), ci.recent_changes(runner.project)
+    importers = read_importers(runner.project, files)
+    parts = ci.order_parts(areas, files, changes, importers, ci.rotation_seed(runner.project))
+
+    def run_part(part: ci.Part) -> Summary:
+        setup = runner.run(stages.setup_stage([part.area]))
+        return setup if setup.failed else runner.run_all(stages.area_stages(part.area, part.files))
+
+    return Summary(**json.loads(saved.read_text())) + ci.run_until_deadline(parts, run_part, runner.deadline)
 
 
 @contextlib.contextmanager

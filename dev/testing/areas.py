@@ -98,6 +98,10 @@ def list_files(project: Path = PROJECT) -> list[str]:
     return sorted(p.as_posix() for p in relative if not any(part.startswith((".", "__pycache__")) for part in p.parts))
 
 
+def folder_of(path: str) -> str:
+    return path.rpartition("/")[0]
+
+
 def is_test_file(path: str) -> bool:
     return matches(path, ["tests/test_*.py", "tests/**/test_*.py"])
 

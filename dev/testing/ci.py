@@ -1,8 +1,8 @@
-"""Choose the areas that CI runs after `make test`.
+"""Choose the tests that CI runs after `make test`.
 
 CI starts from a fresh clone and knows no merge base. It therefore takes the commits of the last hours before HEAD as
-the change under test. The areas that they touch run first, then those that import a changed module, then all others.
-Not all of them fit, and CI keeps no state between runs, so the order of the others changes with the commit.
+the change under test. One large area could take all the time, so CI runs one test folder at a time, and the areas get
+turns in proportion to the changes that touch them. CI keeps no state between runs, so ties rotate with the commit.
 """
 
 from __future__ import annotations
@@ -11,16 +11,28 @@ import hashlib
 import math
 import time
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from dev.host import DevError, run
-from dev.testing.areas import CORE, Area
+from dev.testing.areas import CORE, Area, folder_of
 from dev.testing.imports import Importers, import_distances
 from dev.testing.results import Summary
+from dev.testing.stages import files_by_folder
 
 RECENT_HOURS = 6
 ESTIMATE_MARGIN = 1.2
-"""An area starts only if this multiple of its estimate fits before the deadline."""
+"""A part starts only if this multiple of its estimate fits before the deadline."""
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """An area's test files in one folder."""
+
+    area: Area
+    folder: str
+    files: Sequence[str]
+    minutes: float  # an equal share of the area's estimate
 
 
 def recent_changes(project: Path) -> list[str]:
@@ -48,29 +60,36 @@ def rotation_seed(project: Path) -> str:
         return str(time.time())
 
 
-def order_areas(areas: Iterable[Area], changes: Sequence[str], importers: Importers, seed: str) -> list[Area]:
-    """Return all areas but the core: the most touched first, then the nearest importers. The seed breaks ties."""
+def order_parts(
+    areas: Iterable[Area], files: Sequence[str], changes: Sequence[str], importers: Importers, seed: str
+) -> list[Part]:
+    """Return the parts of all areas but the core, in the order in which they should run."""
     distances = import_distances(changes, importers)
+    changed_folders = [folder_of(path) for path in changes]
 
-    def priority(area: Area) -> tuple[int, float, bytes]:
+    def relevance(part: Part) -> tuple[int, float, bytes]:
+        distance = min(distances.get(path, math.inf) for path in part.files)
+        return -changed_folders.count(part.folder), distance, hashlib.sha256(f"{seed} {part.folder}".encode()).digest()
+
+    ranked = []
+    for area in areas:
+        folders = files_by_folder(area, files) if area.name != CORE else {}
+        parts = [Part(area, folder, paths, area.minutes / len(folders)) for folder, paths in folders.items()]
         touches = sum(map(area.is_touched_by, changes))
-        distance = min((steps for path, steps in distances.items() if area.is_touched_by(path)), default=math.inf)
-        return -touches, distance, hashlib.sha256(f"{seed} {area.name}".encode()).digest()
-
-    return sorted((area for area in areas if area.name != CORE), key=priority)
+        for turn, part in enumerate(sorted(parts, key=relevance), 1):
+            ranked.append(((-touches / turn, turn, relevance(part)), part))
+    return [part for _, part in sorted(ranked, key=lambda entry: entry[0])]
 
 
 def run_until_deadline(
-    areas: Iterable[Area], run_area: Callable[[Area], Summary], deadline: float, now: Callable[[], float] = time.time
+    parts: Iterable[Part], run_part: Callable[[Part], Summary], deadline: float, now: Callable[[], float] = time.time
 ) -> Summary:
-    """Run, in order, each area that still fits before the deadline, and report the others as left out."""
+    """Run, in order, each part that still fits before the deadline, and report the others as left out."""
     total = Summary()
-    for area in areas:
-        minutes_left = max(0.0, deadline - now()) / 60
-        if not area.ci:
-            total += Summary(left_out=[f"{area.name} (too long for CI)"])
-        elif area.minutes * ESTIMATE_MARGIN > minutes_left:
-            total += Summary(left_out=[f"{area.name} (takes about {area.minutes:g} min, {minutes_left:.0f} were left)"])
+    left_out: dict[str, list[str]] = {}
+    for part in parts:
+        if part.area.ci and part.minutes * ESTIMATE_MARGIN * 60 <= deadline - now():
+            total += run_part(part)
         else:
-            total += run_area(area)
-    return total
+            left_out.setdefault(part.area.name, []).append(part.folder)
+    return total + Summary(left_out=[f"{area} ({', '.join(folders)})" for area, folders in left_out.items()])

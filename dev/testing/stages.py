@@ -1,7 +1,8 @@
 """Decide which commands a run consists of.
 
 A stage is one command. The tests of an area are split into one stage per suite, because each suite needs its own
-servers and tolerates a different number of parallel workers. Pure: `runner.py` executes the stages.
+servers and tolerates a different number of parallel workers. Outside the core they are also split by folder, so that
+the large clusters of different features never run side by side. Pure: `runner.py` executes the stages.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path
 
 from dev.install import helm_command
 from dev.programs import PROGRAMS
-from dev.testing.areas import CORE, Area, is_test_file, matches
+from dev.testing.areas import CORE, Area, folder_of, is_test_file, matches
 from dev.testing.retry import MAX_RETRIED_TESTS
 
 HELM_LINT = "helm lint"
@@ -99,8 +100,29 @@ def setup_stage(areas: Iterable[Area]) -> Stage:
 def area_stages(
     area: Area, files: Sequence[str], pytest_args: Sequence[str] = (), suites: Sequence[Suite] = SUITES
 ) -> list[Stage]:
-    """Return one stage for each suite in which the area can have tests. The plugin selects the individual tests."""
+    """Return the stages in which the area can have tests. The plugin selects the individual tests."""
     tests = [path for path in files if is_test_file(path)]
+    if area.name == CORE:
+        return _suite_stages(CORE, area, tests, pytest_args, suites)
+    stages = []
+    for folder, paths in files_by_folder(area, tests).items():
+        name = area.name + folder.removeprefix("tests").replace("/", ".")
+        stages += _suite_stages(name, area, paths, pytest_args, suites)
+    return sorted(stages, key=lambda stage: (stage.needs_root, stage.own_kubernetes))  # Kubernetes starts last
+
+
+def files_by_folder(area: Area, files: Iterable[str]) -> dict[str, list[str]]:
+    """Return the area's test files by folder."""
+    folders: dict[str, list[str]] = {}
+    for path in files:
+        if is_test_file(path) and area.has_tests_in(path):
+            folders.setdefault(folder_of(path), []).append(path)
+    return folders
+
+
+def _suite_stages(
+    name: str, area: Area, tests: Sequence[str], pytest_args: Sequence[str], suites: Sequence[Suite]
+) -> list[Stage]:
     stages = []
     for suite in suites:
         any_file = area.name == CORE and suite.in_core  # only pytest can tell where the `core` marks are
@@ -119,10 +141,10 @@ def area_stages(
             command.append(f"--maxfail={MAX_RETRIED_TESTS + 1}")
         stages.append(
             Stage(
-                f"{area.name}-{suite.name}",
+                f"{name}-{suite.name}",
                 (*command, *pytest_args),
                 tests=paths,
-                timeout_seconds=60 * max(20, 3 * area.minutes),
+                timeout_seconds=60 * (45 if area.ci else 3 * area.minutes),
                 may_be_empty=area.name != CORE or bool(pytest_args),
                 own_kubernetes=suite.own_kubernetes,
                 needs_root=suite.end_to_end,

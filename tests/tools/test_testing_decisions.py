@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -69,7 +68,8 @@ def test_problems_of_a_map(areas: list[Area], files: list[str], culprits: list[s
 
 def test_the_projects_areas_fit_ci_and_name_known_programs() -> None:
     areas = load_areas().values()
-    assert [area.name for area in areas if area.ci and area.minutes > 15] == []
+    parts = ci.order_parts(areas, list_files(), [], {}, "")
+    assert [part.folder for part in parts if part.area.ci and part.minutes > 15] == []
     assert {program for area in areas for program in area.programs} <= set(PROGRAMS)
 
 
@@ -84,14 +84,14 @@ def test_the_core_searches_all_files_and_an_area_only_its_own() -> None:
         return {stage.name: len(stage.tests) for stage in area_stages(area, FILES)}
 
     assert files_by_stage(CORE) == {"core-unit": 1, "core-components": 2, "core-e2e-parallel": 1, "core-e2e": 1}
-    assert files_by_stage(GCS) == {"gcs-components": 1}
+    assert files_by_stage(GCS) == {"gcs.postgres-components": 1}
     assert not any(stage.may_be_empty for stage in area_stages(CORE, FILES))
 
 
 def test_only_independent_tests_get_several_workers() -> None:
     stages = area_stages(BACKUP, [*FILES, "tests/e2e/test_b.py"])
     parallel = {stage.name: "--dist=loadfile" in stage.command for stage in stages}
-    assert parallel == {"backup-components": True, "backup-e2e-parallel": True, "backup-e2e": False}
+    assert parallel == {"backup.postgres-components": True, "backup.e2e-e2e-parallel": True, "backup.e2e-e2e": False}
 
 
 def test_set_up_builds_a_test_program_only_for_its_area() -> None:
@@ -131,22 +131,26 @@ def test_a_half_written_result_is_ignored() -> None:
     assert results.parse_reports('{"test": "a", "outcome": "passed"}\n{"te') == [Report("a", "passed")]
 
 
-def orders(areas, changes, importers):
-    """Return the distinct orders of the areas over many commits."""
-    return {" ".join(area.name for area in ci.order_areas(areas, changes, importers, str(seed))) for seed in range(50)}
+def orders(folders, changes, importers):
+    """Return the distinct orders of the test folders over many commits. A folder's first letter is its area."""
+    files = [f"tests/{folder}/test_it.py" for folder in folders]
+    areas = [Area(name, 1, tests=[f"tests/{name}*/**"], sources=[f"{name}.py"]) for name in {f[0] for f in folders}]
+    plans = (ci.order_parts([CORE, *areas], [*FILES, *files], changes, importers, str(seed)) for seed in range(50))
+    return {" ".join(part.folder.removeprefix("tests/") for part in plan) for plan in plans}
 
 
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
-        (["README.md", "operator/common/log.py", "tests/unit/test_gcs.py"], {"backup gcs", "gcs backup"}),
-        (["operator/gcs.py"], {"gcs backup"}),
-        (["operator/backup/gcs.py", "operator/backup/dump.py"], {"backup gcs"}),
-        (["tests/e2e/test_a.py"], {"backup gcs"}),
+        (["README.md", "operator/common/log.py"], {"a1 b a2", "a2 b a1", "b a1 a2", "b a2 a1"}),
+        (["b.py"], {"b a1 a2", "b a2 a1"}),
+        (["tests/a2/conftest.py"], {"a2 a1 b"}),
+        (["a.py"] * 3 + ["b.py"] * 2, {"a1 b a2", "a2 b a1"}),
+        (["a.py"] * 3 + ["b.py"], {"a1 a2 b", "a2 a1 b"}),
     ],
 )
-def test_touched_areas_run_first_and_the_others_rotate(changes, expected):
-    assert orders(AREAS, changes, {}) == expected
+def test_areas_get_turns_in_proportion_to_their_changes_and_ties_rotate(changes, expected):
+    assert orders(["a1", "a2", "b"], changes, {}) == expected
 
 
 def test_a_shared_module_triggers_its_importers_nearest_first(tmp_path):
@@ -154,34 +158,29 @@ def test_a_shared_module_triggers_its_importers_nearest_first(tmp_path):
         "shared": "import app.indirect",  # a cycle
         "direct": "def run():\n    from app.shared import quote",
         "indirect": "from app import direct",
-        "unrelated": "import json",
+        "other": "import json",
     }
     (tmp_path / "operator/app").mkdir(parents=True)
     for name, text in sources.items():
         (tmp_path / f"operator/app/{name}.py").write_text(text)
-    areas = [Area(name, 1, sources=[f"operator/app/{name}.py"]) for name in sorted(sources)]
+        (tmp_path / f"tests/{name}").mkdir(parents=True)
+        (tmp_path / f"tests/{name}/test_it.py").write_text(f"import app.{name}")
     importers = read_importers(tmp_path, list_files(tmp_path))
-    assert orders(areas, ["operator/app/shared.py"], importers) == {"shared direct indirect unrelated"}
-
-
-def test_rotation_reaches_every_area_of_the_project():
-    areas = load_areas().values()
-    reached = {name for order in orders(areas, [], {}) for name in order.split()[:8]}
-    assert reached == {area.name for area in areas} - {"core"}
+    assert orders(sources, ["operator/app/shared.py"], importers) == {"shared direct indirect other"}
 
 
 def test_ci_starts_only_what_fits_the_time_that_is_really_left() -> None:
     ran: list[str] = []
 
-    def run_area(area: Area) -> Summary:
-        ran.append(area.name)
+    def run_part(part: ci.Part) -> Summary:
+        ran.append(part.folder)
         return Summary(passed=1)
 
-    areas = [Area("matrix", 1, ci=False), BACKUP, replace(BACKUP, name="no-margin"), GCS]
-    summary = ci.run_until_deadline(areas, run_area, deadline=31 * 60, now=lambda: 20 * 60 * len(ran))
-    assert ran == ["backup", "gcs"]
-    assert (summary.passed, summary.failed) == (2, [])
-    assert [entry.split()[0] for entry in summary.left_out] == ["matrix", "no-margin"]
+    plan = [(Area("matrix", 1, ci=False), "a", 1), (BACKUP, "b", 10), (BACKUP, "no-margin", 10), (GCS, "c", 5)]
+    parts = [ci.Part(area, folder, [], minutes) for area, folder, minutes in plan]
+    summary = ci.run_until_deadline(parts, run_part, deadline=31 * 60, now=lambda: 20 * 60 * len(ran))
+    assert ran == ["b", "c"]
+    assert summary == Summary(passed=2, left_out=["matrix (a)", "backup (no-margin)"])
 
 
 def test_recent_changes_of_a_full_a_shallow_and_a_missing_history(tmp_path: Path) -> None:

@@ -231,9 +231,9 @@ def test_store(store): assert False
     ]
     assert ran == [
         ("core-e2e", "test_store[s3]"),
-        ("backup-e2e-parallel", "test_parallel"),
-        ("backup-e2e", "test_plain"),
-        ("gcs-e2e", "test_store[gcs]"),
+        ("backup.e2e-e2e-parallel", "test_parallel"),
+        ("backup.e2e-e2e", "test_plain"),
+        ("gcs.e2e-e2e", "test_store[gcs]"),
     ]
 
 

@@ -190,7 +190,7 @@ def test_dashboards_and_instance_rules_find_their_data(watched):
     expressions = [query for _, query in queries] + [r.spec["expr"] for r in rules() if "instance" in r.spec["expr"]]
 
     exported = set(prometheus.api("label/__name__/values"))
-    # These need a history, which the area `forecasts` prepares.
+    # These need a history, which tests/forecasts prepares.
     exported |= {"matriarch_forecast_limit_seconds", "matriarch_forecast_volume_full_seconds"}
     assert {name for expression in expressions for name in metric_names(expression)} - exported == set()
     assert {title for title, query in queries if not prometheus.query(query)} == {"SQLite files"}
