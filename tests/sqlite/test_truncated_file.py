@@ -10,6 +10,7 @@ import pytest
 
 from matriarch.common.errors import Corrupt
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import check_length
 
 
 def random_transaction(application, rng):
@@ -27,7 +28,7 @@ def checked_pages(path):
     with database.open_database(path) as connection:
         connection.execute("BEGIN")
         database.table_names(connection)
-        database.check_length(connection, path)
+        check_length(connection, path)
         return connection.serialize("main")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -13,15 +13,14 @@ from typing import Any, Literal
 
 import apsw
 
-from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.move.findings import Key
-from matriarch.move.page_check import check_table, check_table_with_placeholders
 from matriarch.move.values import InvalidText, LargeValue, invalid_utf8
 from matriarch.postgres.sql import quote
-from matriarch.sql.sqlite.database import check_length, interrupt_on
+from matriarch.sql.sqlite.database import translate_errors
+from matriarch.sql.sqlite.integrity import check_length, page_faults
 
 Row = tuple[Any, ...]
 
@@ -70,7 +69,8 @@ def open_source(path: Path) -> Iterator[Source]:
             source = Source(connection)
             if not source.read_tables():
                 raise Refused(f"{path} has no tables. Check the path.", reason=Reason.BAD_SPEC)
-            check_length(connection, path)
+            with translate_errors(path):
+                check_length(connection, path)
             yield source
         finally:
             connection.close(force=True)
@@ -94,7 +94,6 @@ def _explain(error: apsw.Error, path: Path) -> MatriarchError:
 class Source:
     def __init__(self, connection: apsw.Connection) -> None:
         self._connection = connection
-        self._interrupted = StopFlag()
         connection.set_busy_timeout(_BUSY_TIMEOUT_MILLISECONDS)
         connection.execute(f"PRAGMA cache_size = -{_CACHE_KIB}; BEGIN")
         self._data_version = self._value("PRAGMA data_version")  # This first read starts the snapshot.
@@ -102,7 +101,6 @@ class Source:
 
     def interrupt(self) -> None:
         """Abort the query that another thread is running."""
-        self._interrupted.set()
         self._connection.interrupt()
 
     def release_snapshot(self) -> bool:
@@ -119,13 +117,8 @@ class Source:
         virtual = {table.name for table in tables} - set(names)
         shadows = self.query("SELECT name FROM pragma_table_list WHERE type = 'shadow'")
         for name in names + [name for (name,) in shadows if name.rpartition("_")[0] in virtual]:
-            try:
-                check_table(self._connection, name)
-            except apsw.SQLError:
-                with closing(apsw.Connection(self._connection.filename, flags=apsw.SQLITE_OPEN_READONLY)) as separate:
-                    separate.set_busy_timeout(_BUSY_TIMEOUT_MILLISECONDS)
-                    interrupt_on(separate, self._interrupted)
-                    check_table_with_placeholders(separate, name)
+            if page_faults(self._connection, name):
+                raise apsw.CorruptError(f"table {name} or one of its indexes fails PRAGMA quick_check")
 
     def read_tables(self) -> list[SourceTable]:
         listed = self.query(

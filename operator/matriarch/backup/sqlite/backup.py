@@ -36,6 +36,7 @@ from matriarch.repository.pipeline import CHUNK, Packer, tracked
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import check_length, require_intact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,7 +78,7 @@ def backup(request: BackupRequest) -> OpenedManifest:
         with database.open_database(request.path, stop=request.stop) as source:
             source.execute("BEGIN")
             tables = database.table_names(source)  # starts the read transaction
-            database.check_length(source, request.path)
+            check_length(source, request.path)
             with database.translate_errors(copy.description), copy.writer.backup("main", source, "main") as copying:
                 copying.step(-1)
         request.stop.check()
@@ -128,7 +129,7 @@ def _inspect(copy: Scratch, path: Path, stop: StopFlag) -> tuple[Details, bool]:
     with database.translate_errors(path):
         connection = copy.open(stop)
         connection.drop_modules(None)  # check virtual tables only as pages: they may need the application's tokenizer
-        checked = database.check_integrity(connection, path, quick=True) is not None
+        checked = require_intact(connection, path, quick=True).pages_checked
         tables = tuple(SqliteTable(name=name, rows=rows) for name, rows in database.row_counts(connection).items())
     return Details(sections=(), databases=(), role_passwords=False, sqlite_tables=tables), checked
 
@@ -226,7 +227,6 @@ def _warnings(details: Details, *, checked: bool, encrypted: bool) -> list[str]:
         warnings.append("The database has no tables.")
     if not checked:
         warnings.append(
-            "The database's pages were not checked, because its schema needs functions or collations that only the "
-            "application has."
+            "The database's pages were not checked, because SQLite cannot compile the check for its schema."
         )
     return warnings

@@ -21,6 +21,7 @@ from matriarch.repository import failed_checks, names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import require_intact
 
 _SHOWN = 100  # characters of a value that a message shows
 _STEPS_BETWEEN_POLLS = 10_000
@@ -72,7 +73,7 @@ def _drill(
         tracker.step("Comparing")
         with failed_checks.recording(store, opened.manifest, Depth.DRILL), database.translate_errors(body.name):
             connection = copy.open(stop)
-            if database.check_integrity(connection, body.name) != "integrity_check":
+            if require_intact(connection, body.name).incomplete:
                 tracker.warnings.append(
                     "The integrity check was incomplete, because the schema needs functions, collations or "
                     "tokenizers that only the application has."

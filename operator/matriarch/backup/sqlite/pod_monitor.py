@@ -22,6 +22,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.report import Fault, Report
 from matriarch.jobs.litestream import RUN_FOLDER
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import check_length, require_intact
 
 log = logging.getLogger(__name__)
 
@@ -75,7 +76,9 @@ class Monitor:
             ):
                 try:
                     connection.drop_modules(None)  # virtual tables may need the application's tokenizer
-                    database.check_integrity(connection, self.path, quick=True)
+                    connection.execute("BEGIN")
+                    check_length(connection, self.path)
+                    require_intact(connection, self.path, quick=True)
                 except apsw.BusyError:
                     return
         except MatriarchError as error:

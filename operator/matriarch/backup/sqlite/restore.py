@@ -28,6 +28,7 @@ from matriarch.repository.manifest import OpenedManifest, object_context
 from matriarch.repository.pipeline import unpack
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import require_intact
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,7 +129,12 @@ def _fill(
         contextlib.closing(database.open_copy(path, stop)) as connection,
     ):
         connection.drop_modules(None)  # the same check as during the backup
-        database.check_integrity(connection, opened.body.name, quick=True)
+        try:
+            require_intact(connection, opened.body.name, quick=True)
+        except Corrupt as error:
+            if opened.body.sqlite is None or opened.body.sqlite.checked:
+                raise
+            tracker.warnings.append(str(error))  # It was stored like this, and may be the only copy of its rows.
         check_counts(connection, opened)
 
 

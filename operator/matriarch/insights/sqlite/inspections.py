@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import apsw
 
@@ -13,6 +14,7 @@ from matriarch.insights.sqlite import collectors
 from matriarch.insights.sqlite.processes import list_processes
 from matriarch.insights.sqlite.reader import Reader, companion, file_size
 from matriarch.reports.insights import Inspection, Topic, Value
+from matriarch.sql.sqlite.integrity import check_integrity, check_length
 
 MAX_ROWS = 200
 
@@ -97,19 +99,16 @@ def _inspect_integrity(reader: Reader) -> Inspection:
 
 
 def _check_structure(connection: apsw.Connection) -> list[_Row]:
-    """A schema with the application's own functions or collations may allow only `quick_check`, or neither."""
-    rows: list[_Row] = []
-    for check in ("integrity_check", "quick_check"):
-        try:
-            faults = [str(fault) for (fault,) in connection.execute(f"PRAGMA {check}(20)")]
-        except apsw.SQLError as error:
-            rows.append((check, "skipped", None, str(error)))
-            continue
-        if faults == ["ok"]:
-            return [*rows, (check, "ok", None, None)]
-        lines = [line for fault in faults for line in fault.splitlines() if not line.startswith("***")]
-        return rows + [(check, "failed", None, line) for line in lines]
-    return rows
+    check_length(connection, Path(connection.filename))
+    result = check_integrity(connection)
+    if result.faults:
+        return [("integrity_check", "failed", None, fault) for fault in result.faults]
+    if not result.incomplete:
+        return [("integrity_check", "ok", None, None)]
+    return [
+        ("integrity_check", "skipped", None, result.incomplete),
+        ("quick_check", "ok" if result.pages_checked else "skipped", None, None),
+    ]
 
 
 def _check_foreign_keys(connection: apsw.Connection) -> list[_Row]:

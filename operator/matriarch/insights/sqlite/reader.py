@@ -12,14 +12,15 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
+from typing import NoReturn, TypeVar
 
 import apsw
 
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
-from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.sql.sqlite.database import translate_errors
 
 T = TypeVar("T")
 
@@ -61,10 +62,10 @@ class Reader:
                     result = error
                 consistent = uses_wal or (version is not None and version == self._version())
             except (apsw.Error, OSError) as error:
-                raise self._explain(error) from None
+                self._raise(error)
             if isinstance(result, Exception):
                 if consistent:
-                    raise self._explain(result) from None
+                    self._raise(result)
             elif consistent or not is_bad(result):
                 return result
         raise Unavailable(
@@ -95,15 +96,9 @@ class Reader:
         status = self.path.stat()
         return status.st_ino, status.st_size, status.st_mtime_ns
 
-    def _explain(self, error: Exception) -> MatriarchError:
+    def _raise(self, error: Exception) -> NoReturn:
         if isinstance(error, apsw.InterruptError):
-            return Unavailable(f"Reading {self.path} took over {self.time_limit:g} s.", reason=Reason.TIMED_OUT)
-        if isinstance(error, apsw.NotADBError):
-            message = f"{self.path} is not a SQLite database, or it is encrypted or its header is damaged."
-            return Corrupt(message, reason=Reason.DATABASE_CORRUPT)
-        if isinstance(error, apsw.CorruptError):
-            return Corrupt(f"{self.path} is damaged ({error}). Restore a backup.", reason=Reason.DATABASE_CORRUPT)
-        if isinstance(error, apsw.CantOpenError | apsw.ReadOnlyError | PermissionError):
-            message = f"Cannot read {self.path}: {error}. Check the permissions of the file and its directory."
-            return Refused(message, reason=Reason.PERMISSION_DENIED)
-        return Unavailable(f"Cannot read {self.path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE)
+            message = f"Reading {self.path} took over {self.time_limit:g} s."
+            raise Unavailable(message, reason=Reason.TIMED_OUT) from None
+        with translate_errors(self.path):
+            raise error

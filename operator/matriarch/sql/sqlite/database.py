@@ -1,4 +1,4 @@
-"""Open SQLite databases safely, check their integrity and count their rows."""
+"""Open SQLite databases safely, explain their errors and count their rows."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import errno
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal
 
 import apsw
 
@@ -15,15 +14,12 @@ from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.sql import quote
-from matriarch.sql.sqlite import wal_file
 
 BUSY_TIMEOUT = 30.0  # seconds to wait for another connection's lock
 _STEPS_BETWEEN_POLLS = 100_000  # virtual machine instructions between two polls of the stop flag
 _SHADOW_SUFFIXES = frozenset(
     ("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat")
 )
-
-Check = Literal["integrity_check", "quick_check"]
 
 
 @contextlib.contextmanager
@@ -39,7 +35,7 @@ def translate_errors(what: Path | str) -> Iterator[None]:
             reason=Reason.DATABASE_CORRUPT,
         ) from None
     except apsw.CorruptError as error:
-        raise _damaged(what, str(error)) from None
+        raise damaged(what, str(error)) from None
     except (apsw.BusyError, apsw.LockedError):
         raise Unavailable(
             f"{what} is locked by another connection. Try again when its transaction has ended.",
@@ -112,35 +108,5 @@ def row_counts(connection: apsw.Connection) -> dict[str, int]:
     return counts
 
 
-def check_integrity(connection: apsw.Connection, what: Path | str, *, quick: bool = False) -> Check | None:
-    """Check the database, and return the name of the check that ran. Raises Corrupt (DatabaseCorrupt).
-
-    `quick_check` reads every page; `integrity_check` also compares each index with its table. A schema that uses the
-    application's own functions or collations may allow only the first, or neither, in which case None is returned.
-    """
-    checks: tuple[Check, ...] = ("quick_check",) if quick else ("integrity_check", "quick_check")
-    for check in checks:
-        try:
-            faults = [fault for (fault,) in connection.execute(f"PRAGMA {check}(3)")]
-        except apsw.SQLError:
-            continue
-        except apsw.CorruptError as error:
-            faults = [str(error)]
-        if faults != ["ok"]:
-            raise _damaged(what, "; ".join(faults))
-        return check
-    return None
-
-
-def check_length(connection: apsw.Connection, path: Path) -> None:
-    """Raise Corrupt if the file is truncated: SQLite reads the missing part as zeros. Needs a read transaction."""
-    size, page_size = path.stat().st_size, connection.pragma("page_size")
-    missing = range(size // page_size + 1, connection.pragma("page_count") + 1)
-    # The file lacks pages until a checkpoint has copied them from the WAL, and one may be running.
-    if missing and not wal_file.holds_pages(path, missing, page_size) and path.stat().st_size == size:
-        raise _damaged(path, "the file is truncated")
-
-
-def _damaged(what: Path | str, fault: str) -> Corrupt:
-    fault = " ".join(fault.replace("*** in database main ***", "").split())[:300]
-    return Corrupt(f"{what} is damaged ({fault}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT)
+def damaged(what: Path | str, fault: str) -> Corrupt:
+    return Corrupt(f"{what} is damaged ({fault[:300]}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT)

@@ -26,7 +26,8 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
-from matriarch.sql.sqlite.database import check_integrity, open_copy, row_counts, translate_errors
+from matriarch.sql.sqlite.database import open_copy, row_counts, translate_errors
+from matriarch.sql.sqlite.integrity import require_intact
 
 LIST_TIMEOUT = 900.0  # seconds
 RESTORE_TIMEOUT = 24 * 3600.0
@@ -127,7 +128,7 @@ class ShippedDatabase:
         try:
             with translate_errors(what), contextlib.closing(open_copy(output, self.stop)) as connection:
                 connection.drop_modules(None)  # virtual tables may need the application's extensions
-                check_integrity(connection, what)
+                require_intact(connection, what)
                 return row_counts(connection)
         except BaseException:
             output.unlink()
