@@ -9,28 +9,9 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Iterator
-from typing import NamedTuple
 
-_LETTER = r"A-Za-z_\x80-\U0010ffff"
-_CONTINUATION = r"'(?:[ \t\f\v]|--[^\n\r]*+)*+[\n\r](?:[ \t\n\r\f\v]|--[^\n\r]*+)*+'"
-"""Two strings with a line break between them are one string, and the second part inherits the first part's escapes."""
-_TOKEN = re.compile(
-    rf"""(?P<space>[ \t\n\r\f\v]+)
-      | (?P<comment>--[^\n\r]*|/\*)
-      | (?P<literal>
-            [eE]'(?:[^'\\]|\\.?|''|{_CONTINUATION})*+'?
-          | (?:[bBxXnN]|[uU]&)?'(?:[^']|''|{_CONTINUATION})*+'?
-          | (?P<tag>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$).*?(?:(?P=tag)|\Z)
-          | 0[xXoObB][0-9a-fA-F_]+
-          | (?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9_]+)?)
-      | (?P<name>"(?:[^"]|"")*+"?)
-      | (?P<parameter>\$[0-9]+)
-      | (?P<word>[{_LETTER}][{_LETTER}0-9$]*)
-      | (?P<symbol>::|.)""",
-    re.VERBOSE | re.DOTALL,
-)
-_COMMENT_MARK = re.compile(r"/\*|\*/")
+from matriarch.sql.tokens import Token, tokenize
+
 _QUERY_COMMANDS = frozenset({"select", "with", "insert", "update", "delete", "merge", "values", "table"})
 _SIZED_TYPES = frozenset(
     {
@@ -50,23 +31,6 @@ _SIZED_TYPES = frozenset(
 _NUMBERED = ("subplan", "initplan")
 _ENDS_ORDERING = frozenset({"limit", "offset", "fetch", "having", "window", "union", "intersect", "except", "for", ";"})
 _ENDS_ITEM = _ENDS_ORDERING | {"", ",", ")", "asc", "desc", "nulls", "order"}
-
-
-class Token(NamedTuple):
-    kind: str
-    """One of space, comment, literal, name (a quoted identifier), parameter, word and symbol."""
-    text: str
-
-
-def tokenize(sql: str) -> Iterator[Token]:
-    """Split SQL as PostgreSQL does. An unterminated string, name or comment extends to the end."""
-    position = 0
-    while match := _TOKEN.match(sql, position):
-        end = match.end()
-        if match[0] == "/*":
-            end = _comment_end(sql, position)
-        yield Token(match.lastgroup or "symbol", sql[position:end])
-        position = end
 
 
 def command(sql: str) -> str:
@@ -167,12 +131,3 @@ def _syntactic_numbers(tokens: list[Token]) -> set[int]:
         elif allowed[-1] and re.fullmatch("[0-9]{1,4}", text) and last in ("by", ",", "(") and following in _ENDS_ITEM:
             found.add(index)
     return found
-
-
-def _comment_end(sql: str, start: int) -> int:
-    depth = 0
-    for mark in _COMMENT_MARK.finditer(sql, start):
-        depth += 1 if mark[0] == "/*" else -1
-        if depth == 0:
-            return mark.end()
-    return len(sql)

@@ -1,33 +1,18 @@
-"""Split a migration file into statements. Pure.
-
-This is a tokenizer, not a parser. It accepts any text and leaves syntax errors to the database.
-"""
+"""Split a migration file into statements. Syntax errors are left to the database. Pure."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Literal
 
-Engine = Literal["postgresql", "sqlite"]
+from matriarch.sql import tokens
+
+Engine = tokens.Engine
 
 IDENTIFIER = r"""(?:"(?:[^"]|"")+"|`[^`]+`|\[[^\]]+\]|[\w$]+)"""
 QUALIFIED = rf"{IDENTIFIER}(?: ?\. ?{IDENTIFIER})*"
 
-_COMMON = r"(?P<comment>--[^\r\n]*|/\*) | (?P<sign>[();])"
-_TOKENS = {
-    "postgresql": re.compile(
-        rf"""{_COMMON} | (?P<name>"[^"]*")
-        | (?P<string>(?<![\w$])[eE]'(?:[^'\\]+|''|\\.)*+' | '(?:[^']+|'')*+'
-                     | (?<![\w$])(?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag))""",
-        re.VERBOSE | re.DOTALL,
-    ),
-    "sqlite": re.compile(
-        rf"""{_COMMON} | (?P<name>"[^"]*"|`[^`]*`|\[[^\]]*\]) | (?P<string>'(?:[^']+|'')*+')""", re.VERBOSE
-    ),
-}
-_COMMENT_MARK = re.compile(r"/\*|\*/")
 # These statements have a body with semicolons in it, which ends with `; END`.
 _HAS_BODY = {
     "postgresql": re.compile(r"CREATE (OR REPLACE )?(FUNCTION|PROCEDURE) .*\bBEGIN ATOMIC\b(?! END$)", re.IGNORECASE),
@@ -51,7 +36,7 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
     pieces: list[str] = []
     start: int | None = None
     line, counted, depth = 1, 0, 0
-    for kind, begin, end in tokenize(sql, engine):
+    for kind, begin, end in tokens.scan(sql, engine):
         token = sql[begin:end]
         if kind == "end" or (kind == "sign" and token == ";" and depth <= 0):  # noqa: S105 - not a password
             code = " ".join("".join(pieces).split())
@@ -69,32 +54,6 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
         if kind == "name":  # In `TABLE"a"ADD`, the name needs spaces to look like any other.
             token = " " * sql[begin - 1 : begin].isalnum() + token + " " * sql[end : end + 1].isalnum()
         pieces.append({"comment": " ", "string": "''"}.get(kind, token))
-
-
-def tokenize(sql: str, engine: Engine) -> Iterator[tuple[str, int, int]]:
-    """Yield the kind, start and end of each token. Everything between the tokens of interest is `other`."""
-    position = 0
-    while found := _TOKENS[engine].search(sql, position):
-        yield "other", position, found.start()
-        kind, position = found.lastgroup or "other", found.end()
-        if found[0] == "/*":
-            end = _comment_end(sql, position, nested=engine == "postgresql")
-            # An unterminated comment is an error in PostgreSQL, which the server must get to see.
-            kind, position = "other" if end is None and engine == "postgresql" else kind, end or len(sql)
-        yield kind, found.start(), position
-    yield "other", position, len(sql)
-    yield "end", len(sql), len(sql)
-
-
-def _comment_end(sql: str, position: int, *, nested: bool) -> int | None:
-    if not nested:
-        return end + 2 if (end := sql.find("*/", position)) >= 0 else None
-    depth = 1
-    for mark in _COMMENT_MARK.finditer(sql, position):
-        depth += 1 if mark[0] == "/*" else -1
-        if depth == 0:
-            return mark.end()
-    return None
 
 
 def parse_name(text: str, engine: Engine) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from matriarch.insights.postgresql.plans import CONDITIONS, Plan, unquote
-from matriarch.insights.redact import tokenize
+from matriarch.sql.tokens import tokenize
 
 RANGES = ("<", "<=", ">", ">=")
 CONSTANT = "<constant>"

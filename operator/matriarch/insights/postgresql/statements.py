@@ -9,8 +9,9 @@ from typing import Any
 
 from matriarch.insights.history import Counters
 from matriarch.insights.postgresql.plans import Plan, Table, unquote
-from matriarch.insights.redact import Token, command, tokenize
+from matriarch.insights.redact import command
 from matriarch.postgres.sql import literal
+from matriarch.sql.tokens import Token, tokenize
 
 MAX_SHOWN_LENGTH = 4000
 

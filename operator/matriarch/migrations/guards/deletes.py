@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 
 from matriarch.common.time_columns import means_expiry
-from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, parse_name, tokenize
+from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, parse_name
+from matriarch.sql.tokens import scan
 
 MANY_ROWS = 100
 
@@ -81,7 +82,7 @@ def untargeted_tables(deletes: Mapping[str, bool], *emptied: str) -> list[str]:
 def _code_levels(sql: str, engine: Engine) -> Iterator[str]:
     """Yield the code without comments and with placeholders for strings, and the same for code inside strings."""
     pieces: list[str] = []
-    for kind, start, end in tokenize(sql, engine):
+    for kind, start, end in scan(sql, engine):
         token = sql[start:end]
         if kind == "string":
             tag = token.index("$", 1) + 1 if token[0] == "$" else 0

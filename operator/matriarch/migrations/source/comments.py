@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from matriarch.migrations.statements import tokenize
+from matriarch.sql.tokens import scan
 
 BREAKPOINT = "--> statement-breakpoint"  # Drizzle's statement separator
 _NEW_STATEMENT = re.compile(
@@ -30,9 +30,9 @@ class Comment:
 
 def tokens(sql: str) -> Iterator[tuple[str, int, int]]:
     """Tokenize for an unknown engine. Only SQLite accepts a `/*` without a `*/` of its own, `name` and [it's]."""
-    for kind, start, end in tokenize(sql, "postgresql"):
+    for kind, start, end in scan(sql, "postgresql"):
         if kind == "other" and start < end and _ONLY_SQLITE.search(sql, start, end + 1):
-            yield from ((kind, start + first, start + last) for kind, first, last in tokenize(sql[start:], "sqlite"))
+            yield from ((kind, start + first, start + last) for kind, first, last in scan(sql[start:], "sqlite"))
             return
         yield kind, start, end
 

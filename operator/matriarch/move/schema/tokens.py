@@ -5,17 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-_TOKEN = re.compile(
-    r"""--[^\n]* | /\*.*?(?:\*/|\Z) | (
-        [xX]?'(?:[^']|'')*+' | "(?:[^"]|"")*+" | `(?:[^`]|``)*+` | \[[^\]]*\]
-      | (?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?(?!\w) | [\w$]+ | <> | [<>=!]= | \|\| | ->>? | << | >> | \S )""",
-    re.VERBOSE | re.DOTALL,
-)
+from matriarch.sql.tokens import tokenize as tokenize_all
 
 
 def tokenize(sql: str) -> list[str]:
     """Return the tokens as they are written, so that a quoted name never equals a keyword. Comments are dropped."""
-    return [token for token in _TOKEN.findall(sql) if token]
+    return [text for kind, text in tokenize_all(sql, "sqlite") if kind not in ("space", "comment")]
 
 
 def unquote(token: str) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
+from matriarch.sql.tokens import tokenize
 from matriarch.topology.fdw.ddl import Conversions, Templates
 from matriarch.topology.fdw.templates import Template
 
@@ -75,10 +76,9 @@ def conversions(statement: Statement, tables: Collection[str]) -> Conversions:
         return {}
     if "," in _outside_parentheses(statement):
         raise UnsupportedError("On a sharded table, a type change with USING needs an ALTER TABLE of its own")
-    skipped = r'"[^"]*"|--[^\n]*|/\*.*?\*/'
-    words = re.finditer(rf"{skipped}|\b(USING)\b", statement.text, re.IGNORECASE | re.DOTALL)
-    start = next(word.end() for word in words if word[1])
-    return {(table, parse_name(found[2], "postgresql")[0]): statement.text[start:]}
+    texts = [token.text for token in tokenize(statement.text)]
+    start = [text.upper() for text in texts].index("USING") + 1
+    return {(table, parse_name(found[2], "postgresql")[0]): "".join(texts[start:])}
 
 
 def added_foreign_key(statement: Statement) -> tuple[str, str] | None:

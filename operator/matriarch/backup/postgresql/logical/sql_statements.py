@@ -13,17 +13,15 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
+from matriarch.sql.tokens import NAME, STRING, WORD
 
 _TOKEN = re.compile(
-    rb"""
+    rf"""
     (?P<blank>\s+|--[^\n]*)
-    | (?P<value>[eE]'(?:[^'\\]+|''|\\.)*+' | '(?:[^']+|'')*+'
-                | \$(?P<tag>(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?)\$.*?\$(?P=tag)\$)
-    | (?P<name>"(?:[^"]+|"")*+")
-    | (?P<word>(?![eE]')[A-Za-z_\x80-\xff][\w$\x80-\xff]*|[\d.]+)
+    | (?P<value>{STRING}) | (?P<name>{NAME}) | (?P<word>(?![eE]'){WORD}|[\d.]+)
     | (?P<command>\\(?:un)?restrict\ \S+\n)
     | (?P<sign>/(?!\*)|\$\d+|[^'"$/\\A-Za-z_\x80-\xff])
-    """,
+    """.encode(),
     re.VERBOSE | re.DOTALL,
 )
 _FUNCTION = re.compile(rb"CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) ")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from matriarch.insights.postgresql.catalog import Index
 from matriarch.insights.postgresql.conditions import CONSTANT, RANGES, Comparison, IndexKey, comparisons, orderings
 from matriarch.insights.postgresql.plans import Plan, Table
-from matriarch.insights.redact import tokenize
+from matriarch.sql.tokens import tokenize
 
 MAX_COLUMNS = 4
 FAILING_EXPRESSION = (

@@ -25,8 +25,8 @@ from matriarch.insights.postgresql.conditions import (
     orderings,
 )
 from matriarch.insights.postgresql.plans import Column, Scan, Table
-from matriarch.insights.redact import tokenize
 from matriarch.postgres.sql import literal
+from matriarch.sql.tokens import tokenize
 
 MAX_SELECTIVITY = 0.05
 MIN_ROWS = 1000
