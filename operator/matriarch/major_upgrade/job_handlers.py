@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import checks, physical
-from matriarch.backup.postgresql.drill.run import make_server, open_backup, remove_server
+from matriarch.backup.postgresql.drill.run import open_backup
+from matriarch.backup.postgresql.drill.server import temporary_server
 from matriarch.backup.postgresql.recovery.volume import locked
 from matriarch.common.cancellation import in_thread
 from matriarch.common.reasons import Reason
@@ -39,8 +40,8 @@ async def check(job: Job, task: UpgradeTask) -> Result:
 async def rehearse(job: Job, task: UpgradeTask) -> Result:
     """Restore a physical backup, upgrade it, and check the result with pg_amcheck."""
     assert task.copy is not None
-    restored, upgraded = make_server(task.copy), make_server(task.copy)
-    try:
+    folder = Path(task.copy.folder)
+    async with temporary_server(folder) as restored, temporary_server(folder) as upgraded:
         opened = await open_backup(job.store, job.keys, task.copy)
         await physical.restore_files(restored, job.spec, task.copy, job.store, opened, job.keys, job.tracker, job.stop)
         await physical.replay(restored, job.spec, None, job.keys, job.stop)
@@ -48,9 +49,6 @@ async def rehearse(job: Job, task: UpgradeTask) -> Result:
         warnings = await upgrade_copy(restored.data, task.source, upgraded.data, task.target)
         await upgraded.start()
         await checks.amcheck(upgraded, task.copy.amcheck, job.stop)
-    finally:
-        await in_thread(lambda: remove_server(restored))
-        await in_thread(lambda: remove_server(upgraded))
     return _completed(f"A copy of {task.copy.backup} was upgraded, and pg_amcheck found no fault.", warnings)
 
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
-import tempfile
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from ipaddress import IPv4Address
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
-from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
 from matriarch.backup.postgresql.drill.settings import PORT
 from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -20,17 +18,13 @@ from matriarch.backup.postgresql.load.restore import restore
 from matriarch.backup.sqlite.restore import unpack_checked
 from matriarch.common import pki
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.managed_objects import ROW_SECURITY_SCHEMA
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
 
-_START_TIMEOUT = 300.0  # seconds for the empty server to start
 # The server fires no event triggers. A migration relies on those that keep partitions in line with their table.
 _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
     IF to_regnamespace('{ROW_SECURITY_SCHEMA}') IS NOT NULL THEN
@@ -66,21 +60,19 @@ async def restored_copy(
     """
     tracker, stop = tracker or ProgressTracker(), stop or StopFlag()
     opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted)
-    async with contextlib.AsyncExitStack() as cleanup:
-        folder = _temporary_folder(scratch, cleanup)
-        if opened.body.sqlite is not None:
+    if opened.body.sqlite is not None:
+        async with temporary_folder(scratch) as folder:
             await in_thread(lambda: unpack_checked(store, opened, folder / "copy.db", tracker, stop))
             yield f"file:{folder / 'copy.db'}"
-            return
-        server = TemporaryServer(folder, _temporary_folder(None, cleanup))  # A socket's path must be short.
+        return
+    async with temporary_server(scratch) as server:
         parameters = _admit_tool(server, role) if loopback else {"host": str(server.sockets), "port": str(PORT)}
-        cleanup.push_async_callback(in_thread, server.stop)
         tracker.step("Starting")
-        await _start(server, opened)
+        await server.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
         task = RestoreTask(
             backup=opened.body.name,
             mode="new",
-            restore_id=folder.name,
+            restore_id=server.folder.name,
             databases=(database,),
             manifest_sha256=opened.manifest.sha256,
             allow_unencrypted=allow_unencrypted,
@@ -115,29 +107,3 @@ def _admit_tool(server: TemporaryServer, role: str) -> dict[str, str]:
         "row_security": "off",
     }
     return {"sslmode": "verify-full", "sslrootcert": str(server.folder / "ca.crt")}
-
-
-async def _start(server: TemporaryServer, opened: OpenedManifest) -> None:
-    await server.create(opened.body.origin.major)
-    try:
-        async with asyncio.timeout(_START_TIMEOUT):
-            await server.start(restored_extensions(opened.details.databases))
-    except TimeoutError:
-        raise Refused(
-            f"The temporary server did not start within {_START_TIMEOUT:g} s: {server.complaint()}",
-            reason=Reason.TIMED_OUT,
-        ) from None
-
-
-def _temporary_folder(parent: Path | None, cleanup: contextlib.AsyncExitStack) -> Path:
-    try:
-        if parent is not None:
-            parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        folder = Path(tempfile.mkdtemp(prefix="rehearsal-", dir=parent)).absolute()
-    except OSError as error:
-        raise Refused(
-            f"Cannot create {error.filename} for the rehearsal: {error.strerror}. Choose another scratch directory.",
-            reason=Reason.BAD_SPEC,
-        ) from None
-    cleanup.push_async_callback(in_thread, lambda: shutil.rmtree(folder, ignore_errors=True))
-    return folder

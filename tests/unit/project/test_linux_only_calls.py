@@ -21,6 +21,7 @@ LINUX_PROGRAMS = {"flock", "ionice", "nproc", "setpriv", "setsid", "sha256sum", 
 # The uses whose fallback the check cannot see.
 REVIEWED = {
     ("common.architecture", "/proc"): "OSError selects the architecture of the process",
+    ("backup.postgresql.drill.account", "/proc"): "without it, the server keeps this process's user",
     ("backup.postgresql.logical.native", "ctypes.CDLL"): "without our library, NumPy does the work",
     ("backup.postgresql.recovery.file_writer", "ctypes.CDLL"): "sync_file_range is optional",
     ("backup.postgresql.recovery.replay", "/proc"): "only Jobs replay with it; the command imports a constant",

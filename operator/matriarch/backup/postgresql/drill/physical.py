@@ -25,6 +25,7 @@ from matriarch.backup.postgresql.wal_archive.main import open_wal_repository
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, Refused, Unavailable
@@ -186,16 +187,16 @@ def _fetcher(
         store=spec.required_store,
         pgdata=str(place.data),
         socket=str(wal_socket(place)),
-        spool=str(place.folder / "wal-ahead"),
+        spool=str(place.spool),
         prefetch=_PREFETCH,
         mode="fetch",
         max_rate=spec.max_rate,
     )
     folder = WalDirectory(place.data)
     listening = RecordingFetcher(
+        place,
         lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
-        Path(config.spool),
         prefetch=config.prefetch,
     )
     listening.failures = failures
@@ -203,14 +204,25 @@ def _fetcher(
 
 
 class RecordingFetcher(Fetcher):
-    """A Fetcher that records why a file could not be delivered."""
+    """Fetch WAL for a temporary server, and record why a file could not be delivered."""
 
-    failures: list[FetchResult]
+    def __init__(
+        self,
+        place: TemporaryServer,
+        repository: Callable[[], WalRepository],
+        system: Callable[[], object],
+        **limits: int,
+    ) -> None:
+        super().__init__(repository, system, place.spool, **limits)
+        self.failures: list[FetchResult] = []
+        self._account = place.account
 
     async def fetch(self, text: str) -> FetchResult:
         found = await super().fetch(text)
         if found.word == "no":
             self.failures.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
+        elif self._account is not None:
+            self._account.own(self._spool)
         return found
 
 

@@ -13,8 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import physical
-from matriarch.backup.postgresql.drill.run import make_server_in, remove_server
-from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.recovery import restore, settings
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.replay import TARGET_NOT_REACHED_LINE
@@ -64,9 +63,9 @@ class PlanFetcher(physical.RecordingFetcher):
     """Fetch the WAL of a recovery plan, and report the progress of its replay."""
 
     def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer) -> None:
-        system, spool = int(plan.opened.body.origin.system_identifier), place.folder / "wal-ahead"
-        super().__init__(lambda: source.open_wal(system), lambda: system, spool, prefetch=2 * SEGMENT_SIZE, parallel=2)
-        self.failures, self._tracker = [], source.tracker
+        system = int(plan.opened.body.origin.system_identifier)
+        super().__init__(place, lambda: source.open_wal(system), lambda: system, prefetch=2 * SEGMENT_SIZE, parallel=2)
+        self._tracker = source.tracker
 
     async def fetch(self, text: str) -> FetchResult:
         found = await super().fetch(text)
@@ -90,9 +89,8 @@ async def restored_files(
     source: RecoverySource, plan: RecoveryPlan, omitted: frozenset[str] = frozenset()
 ) -> AsyncIterator[TemporaryServer]:
     """Yield a server that has the backup's files and recovery settings but is not started. It is deleted on exit."""
-    place = make_server_in(source.folder)
-    place.overrides |= {"fsync": "off", "full_page_writes": "off"}
-    try:
+    async with temporary_server(source.folder) as place:
+        place.overrides |= {"fsync": "off", "full_page_writes": "off"}
         request = restore.PhysicalRestoreRequest(
             store=await in_thread(source.open),
             keys=source.keys,
@@ -108,8 +106,6 @@ async def restored_files(
         _configure(place, plan, plan.target, physical.restore_command(place) if plan.route else None)
         source.tracker.step("Replaying", bytes_total=plan.wal)
         yield place
-    finally:
-        await in_thread(lambda: remove_server(place))
 
 
 @asynccontextmanager

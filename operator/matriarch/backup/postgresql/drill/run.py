@@ -13,20 +13,18 @@ record of a failed check, and never contacts the cluster.
 from __future__ import annotations
 
 import asyncio
-import shutil
-import tempfile
 import time
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import checks, physical
-from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.load.naming import default_name, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
-from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -43,7 +41,6 @@ from matriarch.sql.reindex.collations import adopt_icu_version
 
 _CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
 _REPLAYS = ("Roles", "Loading", "Replaying")
-_SWEEPS = 20
 
 
 @dataclass(slots=True)
@@ -75,12 +72,11 @@ async def drill(
     spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
     """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
-    place = make_server(task)  # Not in a thread, because a cancellation during the call would leak the directories.
     end = time.monotonic() + task.timeout
     # Threads check only the stop flag, and the event loop waits for them.
     bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
-        async with asyncio.timeout(task.timeout):
+        async with temporary_server(Path(task.folder)) as place, asyncio.timeout(task.timeout):
             return await _drill(place, spec, task, store, keys, clock, stop)
     except (TimeoutError, MatriarchError) as error:
         if time.monotonic() < end:
@@ -92,27 +88,6 @@ async def drill(
         ) from error
     finally:
         bell.cancel()
-        await in_thread(lambda: remove_server(place))  # This also completes if the task is cancelled right now.
-
-
-def make_server(task: DrillTask) -> TemporaryServer:
-    return make_server_in(Path(task.folder))
-
-
-def make_server_in(folder: Path) -> TemporaryServer:
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # The sockets get a separate directory, because their paths must be short.
-    return TemporaryServer(Path(tempfile.mkdtemp(prefix="drill-", dir=folder)), Path(tempfile.mkdtemp(prefix="drill-")))
-
-
-def remove_server(place: TemporaryServer) -> None:
-    place.stop()
-    for path in (place.folder, place.sockets):
-        for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
-            shutil.rmtree(path, ignore_errors=True)
-            if not path.exists():
-                break
-            time.sleep(0.2)
 
 
 async def _drill(
@@ -219,8 +194,7 @@ async def _load(
 ) -> checks.ContentSummary:
     """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
     clock.step("Loading")
-    await place.create(opened.body.origin.major)
-    await place.start(restored_extensions(opened.details.databases))
+    await place.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
     wanted = RestoreTask(
         backup=opened.body.name,
         mode="new",

@@ -1,22 +1,31 @@
-"""The temporary PostgreSQL server of a drill. It listens only on a Unix socket and is stopped in immediate mode."""
+"""The temporary PostgreSQL server of drills, rehearsals, undo and table restores.
+
+It listens only on a Unix socket and is stopped in immediate mode.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
+import tempfile
 import threading
-from collections.abc import Collection, Mapping
+import time
+from collections.abc import AsyncIterator, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 import asyncpg
 
+from matriarch.backup.postgresql.drill.account import Account, find_account
 from matriarch.backup.postgresql.drill.settings import HBA, PORT, extension_settings, last_log_error, settings
 from matriarch.backup.postgresql.subprocesses import data_major, find_tool
-from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.cancellation import in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
@@ -25,6 +34,8 @@ from matriarch.sql.server import Server, restore_parameters
 LOOK_EVERY = 0.2  # Seconds between polls.
 STOP_WITHIN = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
 _TOOL_WITHIN = 120.0  # Seconds allowed for initdb and other tools.
+START_TIMEOUT = 300.0  # Seconds allowed for a start without recovery.
+_SWEEPS = 20
 _VERSION = 170000  # The minimum version. drill.settings uses parameters that older servers reject.
 _LOG_END = 20_000  # Bytes to read from the end of the log.
 
@@ -38,12 +49,13 @@ class TemporaryServer:
 
     folder: Path
     sockets: Path
+    account: Account | None = None
     loopback_role: str | None = None
     """A role that may also connect to 127.0.0.1 without a password. Use this only in a Pod's own network."""
     loopback_settings: dict[str, str] = field(default_factory=dict)
     overrides: dict[str, str] = field(default_factory=dict)
     """Settings that replace those of a drill."""
-    _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
+    _process: subprocess.Popen[str] | None = field(default=None, repr=False)
     _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # The running initdb or other tool.
     _stopped: bool = False
     _starting: threading.Lock = field(default_factory=threading.Lock, repr=False)
@@ -51,6 +63,11 @@ class TemporaryServer:
     @property
     def data(self) -> Path:
         return self.folder / "data"
+
+    @property
+    def spool(self) -> Path:
+        """The directory for fetched WAL, by a path that both this process and the server can use."""
+        return (self.account.folder if self.account else self.folder) / "wal-ahead"
 
     @property
     def server(self) -> Server:
@@ -66,6 +83,18 @@ class TemporaryServer:
         arguments = ["-D", str(self.data), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k",
                      "--no-instructions"]  # fmt: skip
         await asyncio.to_thread(self._tool, "initdb", arguments, major)
+
+    async def start_empty(self, major: int, extensions: Mapping[str, Collection[str]]) -> None:
+        """Create and start a server for a logical backup. Raises MatriarchError."""
+        await self.create(major)
+        try:
+            async with asyncio.timeout(START_TIMEOUT):
+                await self.start(extensions)
+        except TimeoutError:
+            raise Refused(
+                f"The temporary server did not start within {START_TIMEOUT:g} s: {self.complaint()}",
+                reason=Reason.TIMED_OUT,
+            ) from None
 
     async def start(self, extensions: Mapping[str, Collection[str]] | None = None) -> None:
         """Start the server and wait until it accepts writes, after any recovery. The caller must set a timeout.
@@ -132,14 +161,31 @@ class TemporaryServer:
         for name, value in chosen.items():
             arguments += ["-c", f"{name}={value}"]
         with (self.folder / "log").open("ab") as log:
-            self._process = subprocess.Popen(  # noqa: ASYNC220 - polled below; asyncio's would end with its loop
-                arguments,
+            self._process = self._spawn(arguments, log)
+
+    def _spawn(self, command: list[str], output: Any) -> subprocess.Popen[str]:
+        """Start a program in a process group of its own. An asyncio process would end with its event loop."""
+        account = self.account
+        try:
+            if account is not None:
+                account.own(self.folder)
+                account.own(self.sockets)
+                command = [word.replace(str(self.folder), str(account.folder)) for word in command]
+            return subprocess.Popen(
+                command,
                 env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)},
                 stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
+                stdout=output,
+                stderr=output,
+                text=True,
                 start_new_session=True,
+                **(account.process_options if account else {}),
             )
+        except OSError as error:
+            advice = f" PostgreSQL does not run as root, so user {account.uid} must have access." if account else ""
+            raise Refused(
+                f"Cannot start {command[0]} ({error.strerror}).{advice}", reason=Reason.VERSION_UNSUPPORTED
+            ) from None
 
     def check_running(self) -> None:
         """Raise Corrupt (RestoreFailed), with PostgreSQL's error message, if the server has exited."""
@@ -150,17 +196,10 @@ class TemporaryServer:
 
     async def _answers(self) -> bool:
         try:
-            session = await asyncpg.connect(host=str(self.sockets), port=PORT, user="postgres", database="postgres",
-                                            timeout=5.0)  # fmt: skip
-        except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+            async with self.server.session("postgres", name="matriarch drill") as session:
+                return await session.fetchval("SELECT pg_catalog.pg_is_in_recovery()") is False
+        except (MatriarchError, OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
             return False
-        try:
-            return await session.fetchval("SELECT pg_catalog.pg_is_in_recovery()") is False
-        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
-            return False
-        finally:
-            with contextlib.suppress(Exception):
-                await session.close(timeout=2)
 
     def complaint(self) -> str:
         try:
@@ -185,24 +224,11 @@ class TemporaryServer:
             _quit(process)
 
     def _tool(self, name: str, arguments: list[str], major: int | None) -> str:
-        environment = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)}
-        pipe = subprocess.PIPE
         program = find_tool(name, major)
-        try:
-            with self._starting:
-                if self._stopped:
-                    raise Unavailable("The drill was stopped.", reason=Reason.CANCELLED)
-                self._working = process = subprocess.Popen(
-                    [program, *arguments],
-                    env=environment,
-                    stdin=subprocess.DEVNULL,
-                    stdout=pipe,
-                    stderr=pipe,
-                    text=True,
-                    start_new_session=True,  # initdb starts child processes.
-                )
-        except OSError as error:
-            raise Refused(f"Cannot start {name} ({error.strerror}).", reason=Reason.VERSION_UNSUPPORTED) from None
+        with self._starting:
+            if self._stopped:
+                raise Unavailable("The drill was stopped.", reason=Reason.CANCELLED)
+            self._working = process = self._spawn([program, *arguments], subprocess.PIPE)
         try:
             output, complaint = process.communicate(timeout=_TOOL_WITHIN)
         except subprocess.TimeoutExpired:
@@ -219,7 +245,52 @@ class TemporaryServer:
         return output
 
 
-def _quit(postmaster: subprocess.Popen[bytes]) -> None:
+@contextlib.asynccontextmanager
+async def temporary_server(parent: Path | None) -> AsyncIterator[TemporaryServer]:
+    """Yield a server without data. On exit it is stopped and deleted, also if the task is cancelled meanwhile."""
+    # As root, TMPDIR may be closed to the server's account, and clients need the socket's real path.
+    socket_parent = Path("/tmp") if os.geteuid() == 0 and os.access("/tmp", os.W_OK) else None  # noqa: S108
+    async with temporary_folder(parent) as folder, temporary_folder(socket_parent) as sockets:
+        server = TemporaryServer(folder, sockets, find_account(folder))
+        try:
+            yield server
+        finally:
+            await in_thread(server.stop)
+            if server.account is not None:
+                os.close(server.account.descriptor)
+
+
+@contextlib.asynccontextmanager
+async def temporary_folder(parent: Path | None) -> AsyncIterator[Path]:
+    """Yield a private directory in `parent`, or else in TMPDIR, and delete it on exit."""
+    folder = _create_folder(parent)  # Not in a thread, because a cancellation during the call would leak it.
+    try:
+        yield folder
+    finally:
+        await in_thread(lambda: _remove_folder(folder))
+
+
+def _create_folder(parent: Path | None) -> Path:
+    try:
+        if parent is not None:
+            parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return Path(tempfile.mkdtemp(prefix="drill-", dir=parent)).absolute()
+    except OSError as error:
+        raise Refused(
+            f"Cannot create {error.filename}: {error.strerror}. Choose another scratch directory.",
+            reason=Reason.BAD_SPEC,
+        ) from None
+
+
+def _remove_folder(folder: Path) -> None:
+    for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
+        shutil.rmtree(folder, ignore_errors=True)
+        if not folder.exists():
+            return
+        time.sleep(0.2)
+
+
+def _quit(postmaster: subprocess.Popen[str]) -> None:
     for number in (signal.SIGQUIT, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
             postmaster.send_signal(number)

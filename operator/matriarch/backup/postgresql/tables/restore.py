@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 import asyncpg
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource, recovered
-from matriarch.backup.postgresql.drill.run import make_server_in, remove_server
+from matriarch.backup.postgresql.drill.server import START_TIMEOUT, temporary_server
 from matriarch.backup.postgresql.load import disk_space
 from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -38,7 +38,6 @@ from matriarch.sql.server import NoDatabase, Server, Session, read_server_facts,
 
 _NAME = "matriarch restore"
 _OLDEST_SERVER = 17  # that accepts the settings of a temporary server
-_START_TIMEOUT = 300.0  # seconds for the temporary server to start, without recovery
 _ARCHIVE_TIMEOUT = 60.0  # seconds for the live server to archive its current segment
 _TRANSIENT = ("08", "40", "53", "55", "57", "58")  # SQLSTATE classes
 
@@ -149,7 +148,7 @@ async def _recovered(source: RecoverySource, store: Store, task: TablesTask) -> 
     if task.moment.kind != "backup":
         origin += f", recovered to {task.moment.kind} {task.moment.value}".rstrip()
     async with recovered(source, plan) as place:
-        async with asyncio.timeout(_START_TIMEOUT):
+        async with asyncio.timeout(START_TIMEOUT):
             await place.preload_installed()
         yield _RestoredBackup(place.server, task.database, origin, has_unlogged_rows=False)
 
@@ -174,12 +173,9 @@ async def _loaded(
     )
     tracker, major = source.tracker, max(opened.body.origin.major, _OLDEST_SERVER)
     await asyncio.to_thread(_require_server_programs, major)
-    place = make_server_in(source.folder)
-    place.overrides |= {"fsync": "off", "full_page_writes": "off"}
-    try:
-        await place.create(major)
-        async with asyncio.timeout(_START_TIMEOUT):
-            await place.start(restored_extensions(opened.details.databases))
+    async with temporary_server(source.folder) as place:
+        place.overrides |= {"fsync": "off", "full_page_writes": "off"}
+        await place.start_empty(major, restored_extensions(opened.details.databases))
         database = await _load(
             RestoreRequest(
                 store=store, servers=[place.server], keys=source.keys, task=load, tracker=tracker, stop=source.stop
@@ -188,8 +184,6 @@ async def _loaded(
         tracker.warnings.clear()  # they concern only the temporary server
         is_complete = not databases[task.database].unlogged_skipped
         yield _RestoredBackup(place.server, database, opened.body.name, has_unlogged_rows=is_complete)
-    finally:
-        await in_thread(lambda: remove_server(place))
 
 
 async def _load(request: RestoreRequest) -> str:

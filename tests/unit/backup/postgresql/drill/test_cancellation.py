@@ -11,6 +11,7 @@ from typing import Any, cast
 import pytest
 
 from matriarch.backup.postgresql.drill import run as module
+from matriarch.backup.postgresql.drill import server
 from matriarch.common.cancellation import StopFlag
 
 
@@ -21,7 +22,7 @@ def left(folder: Path) -> list[str]:
 async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, original = asyncio.Event(), module.remove_server
+    begun, original = asyncio.Event(), server.TemporaryServer.stop
     loop = asyncio.get_running_loop()
 
     def throw_away(place: Any) -> None:
@@ -31,7 +32,7 @@ async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
 
     async def done(*_: object) -> None: ...
 
-    monkeypatch.setattr(module, "remove_server", throw_away)
+    monkeypatch.setattr(server.TemporaryServer, "stop", throw_away)
     monkeypatch.setattr(module, "_drill", done)
     task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0))
     nothing = cast("Any", None)
