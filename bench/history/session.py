@@ -67,8 +67,10 @@ class Session:
             return self._connection
         scattered = random.uniform(0, SCATTERED * min(max(self._timeouts - 2, 0), 4))
         await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)] + scattered)
+        # On an overloaded machine a TLS handshake can always take longer than the first timeout.
+        timeout = CONNECT_TIMEOUT * min(max(self._timeouts - 3, 1), 8)
         try:
-            self._connection = await asyncpg.connect(self._uri, host=self._host, timeout=CONNECT_TIMEOUT)
+            self._connection = await asyncpg.connect(self._uri, host=self._host, timeout=timeout)
         except ERRORS as e:
             self._failures += 1
             self._timeouts = self._timeouts + 1 if isinstance(e, TimeoutError) else 0
