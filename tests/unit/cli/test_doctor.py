@@ -33,6 +33,8 @@ def test_the_cause_of_the_last_failover_is_shown():
     state = cluster()
     state["status"] |= {"lastFailoverAt": "2026-11-21T02:00:00Z", "lastFailoverCause": "The volume stalled."}
     assert "The volume stalled." in check_replication(replication_facts(state))[-1].detail
+    state["status"]["phase"] = "StatusStale"  # A later failover may be missing from it.
+    assert not replication_facts(state).last_failover
 
 
 def problems(checks) -> set[str]:

@@ -97,7 +97,7 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
         # a local restart keeps.
         mode = instance.lease.mode if instance.lease is not None else "alone"
         if was_primary and mode == "quorum" and enough_voters(instance):
-            await fence(instance, f"PostgreSQL exited with status {status}")
+            await fence(instance, "PostgreSQL exited" + ("" if status is None else f" with status {status}"))
             return
         instance.gate.state, instance.gate.reason = "closed", "PostgreSQL is restarting"
         if not await kill_postgres(instance):

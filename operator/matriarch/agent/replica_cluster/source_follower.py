@@ -327,7 +327,7 @@ class SourceFollower:
         if instance.server_role != "stopped":
             await self._stop()
         host = self.archive.name if by_archive else self._config().host
-        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"from {host}"
+        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"cloning {host}"
         try:
             if not rewinds:
                 made = instance.files.renew_incarnation(instance.env.claim_uid)

@@ -324,7 +324,7 @@ class Follower:
         instance.busy, instance.report.state, instance.report.reason = (
             "rewinding",
             "rewinding",
-            f"from {holder.instance}",
+            f"rewinding from {holder.instance}",
         )
         try:
             async with instance.control:
@@ -373,7 +373,11 @@ class Follower:
         if instance.server_role != "stopped":
             async with instance.control:
                 await self._stop()
-        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"from {holder.instance}"
+        instance.busy, instance.report.state, instance.report.reason = (
+            "cloning",
+            "cloning",
+            f"cloning {holder.instance}",
+        )
         permit = asyncio.create_task(self.repair.keep_permit()) if again else None
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)

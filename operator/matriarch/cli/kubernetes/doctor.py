@@ -20,6 +20,7 @@ from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.cluster import stale_status
+from matriarch.decide.cluster.stale_status import is_stale
 from matriarch.decide.migration.facts import Step
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden, NotFound
@@ -202,7 +203,9 @@ def replication_facts(cluster: Object) -> ReplicationFacts:
         pending,
         _faults(cluster),
         lag_age(status, datetime.now(UTC)),
-        last_failover=f"The last failover was at {failed_over}. {cause}" if failed_over else "",
+        last_failover=f"The last failover was at {failed_over}. {cause}"
+        if failed_over and not is_stale(cluster)
+        else "",
     )
 
 

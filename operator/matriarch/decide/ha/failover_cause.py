@@ -6,7 +6,7 @@ from matriarch.decide.ha.election import LeaderLiveness
 from matriarch.decide.ha.lease import LeaseState
 
 DESCRIPTIONS = {
-    "fenced": "PostgreSQL on {} crashed or was killed, or its Pod was deleted",
+    "fenced": "PostgreSQL on {} crashed or was killed, possibly for lack of memory, or its Pod was deleted",
     "gone": "The container of {} was killed, or its Pod was deleted",
     "silent": "{} stopped sending heartbeats: its node, network or container was down or paused",
     "down": "PostgreSQL on {} crashed or could not start; check its volume",
