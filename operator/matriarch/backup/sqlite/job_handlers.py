@@ -106,7 +106,7 @@ def _restore(job: Job, task: RestoreTask) -> Result:
             pod_volume.share(path)
         except MatriarchError as error:  # the file has been replaced, so the restore must not be reported as failed
             warnings.append(f"The restored file could not be made writable in WAL mode: {error}")
-    return replace(result, warnings=tuple(warnings))
+    return replace(result, warnings=(*job.tracker.warnings, *warnings))
 
 
 def run_drill(job: Job, task: DrillTask) -> Result:

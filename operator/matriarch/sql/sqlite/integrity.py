@@ -44,7 +44,7 @@ def check_integrity(connection: apsw.Connection, *, quick: bool = False) -> Inte
     if not quick and not faults:
         for (table,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
             with contextlib.suppress(apsw.SQLError):
-                faults += _run(connection, f"integrity_check({quote(table)})")
+                faults += _run(connection, f"integrity_check({quote(str(table))})")
     return Integrity(faults[:_MAX_FAULTS], pages_checked, incomplete)
 
 

@@ -115,6 +115,8 @@ def restore(
         stop=stop.set,
         interrupted="the database is either unchanged or completely restored",
     )
+    for warning in tracker.warnings:
+        note(printable(f"warning: {warning}"))
     if as_json:
         show_json(encode(done))
         return
