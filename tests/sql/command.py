@@ -1,0 +1,24 @@
+"""Run the command in this process, which saves a second of imports each time."""
+
+from __future__ import annotations
+
+import json
+
+from typer.testing import CliRunner
+
+from matriarch.cli.main import app
+from tests.postgres.archive.archivebed import KEY
+
+
+class CommandError(AssertionError):
+    """The command's exit code was not 0. The message is its standard error."""
+
+
+def matriarch(*arguments: object):
+    """Return the command's JSON result."""
+    runner = CliRunner(env={"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()})
+    done = runner.invoke(app, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
+    print(done.output)
+    if done.exit_code != 0:
+        raise CommandError(f"{arguments[0]}: {done.stderr}")
+    return json.loads(done.stdout)

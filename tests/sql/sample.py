@@ -1,0 +1,45 @@
+"""Read the sample databases. README.md describes their files."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.sql.server import SqlServer
+
+
+@dataclass(frozen=True)
+class Sample:
+    name: str
+    owner: str
+    writes: str
+    server: str = ""
+    superuser: str = ""
+    mistake: str = ""
+    proxies: bool = False
+    refusals: tuple[tuple[str, str], ...] = ()  # a path, and the reason with which it must stop
+
+    def configure(self, server: SqlServer) -> None:
+        if self.server:
+            server.sql(f"{self.server}; SELECT pg_reload_conf()", "postgres", "postgres")
+
+    def create(self, server: SqlServer) -> None:
+        self.configure(server)
+        server.create_database()
+        if self.superuser:
+            server.sql(self.superuser, "postgres")
+        server.sql(self.owner)
+
+
+def read_sample(file: Path) -> Sample:
+    header, *parts = re.split(r"^-- \[(\w+)\]\n", file.read_text(), flags=re.MULTILINE)
+    return Sample(
+        file.stem,
+        proxies="-- Also behind the proxies." in header,
+        refusals=tuple(re.findall(r"-- Refused by (\w+) with (\w+)", header)),
+        **dict(zip(parts[::2], parts[1::2], strict=True)),
+    )
+
+
+SAMPLES = [read_sample(file) for file in sorted(Path(__file__).with_name("databases").glob("*.sql"))]

@@ -1,0 +1,36 @@
+"""Take every sample database through every path."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.sql.command import CommandError
+from tests.sql.paths import PATHS, assert_same
+from tests.sql.proxy import FORWARDED
+from tests.sql.sample import SAMPLES
+
+KNOWN_FAILURES = Path(__file__).with_name("known_failures.txt").read_text().splitlines()
+
+
+def cases():
+    for sample in SAMPLES:
+        for route in ("direct", *(FORWARDED if sample.proxies else ())):
+            for path in PATHS:
+                name = f"{sample.name}-{path}-{route}"
+                marks = [pytest.mark.xfail(reason="in known_failures.txt")] if name in KNOWN_FAILURES else []
+                yield pytest.param(sample, path, route, id=name, marks=marks)
+
+
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize(("sample", "path", "route"), list(cases()))
+def test_path(sample, path, source, target, tmp_path):
+    sample.create(source)
+    if reason := dict(sample.refusals).get(path):
+        before = source.contents()
+        with pytest.raises(CommandError, match=reason):
+            PATHS[path](sample, source, target, tmp_path)
+        assert_same(source.contents(), before)
+    else:
+        PATHS[path](sample, source, target, tmp_path)
