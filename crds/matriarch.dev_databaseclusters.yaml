@@ -4078,6 +4078,11 @@ spec:
                       description: Start of a running rollout for an operator upgrade.
                       format: date-time
                       type: string
+                    holdingSince:
+                      description: First step of a running rollout or scale-down. Backups and Migrations wait for ten minutes
+                        at most.
+                      format: date-time
+                      type: string
                     outdated:
                       description: Whether any Pod awaits replacement or restart.
                       type: boolean

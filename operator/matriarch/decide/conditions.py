@@ -43,7 +43,7 @@ class Condition:
 
 
 def readiness_conditions(verdict: Verdict) -> list[Condition]:
-    """Return the Ready, Reconciling and Stalled conditions for a verdict."""
+    """Return the Ready, Reconciling, Stalled and Waiting conditions for a verdict."""
     conditions = [
         Condition("Ready", "True" if verdict.standing is Readiness.READY else "False", verdict.reason, verdict.message)
     ]
@@ -51,6 +51,8 @@ def readiness_conditions(verdict: Verdict) -> list[Condition]:
         conditions.append(Condition("Reconciling", "True", verdict.reason, verdict.message))
     elif verdict.standing is Readiness.STALLED:
         conditions.append(Condition("Stalled", "True", verdict.reason, verdict.message))
+    if verdict.queued:
+        conditions.append(Condition("Waiting", "True", "OperationInProgress", verdict.message))
     return conditions
 
 

@@ -28,3 +28,5 @@ class Verdict:
     standing: Readiness
     reason: str
     message: str
+    queued: bool = False
+    """Whether the resource waits for another operation on its cluster: Waiting=True."""

@@ -78,6 +78,27 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
     assert (await imports.reconcile(), await imports.get("Deployment", "shop-import")) == ("Finished", None)
 
 
+async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, world):
+    for name in ("old", "orders"):
+        await imports.cluster(name)
+    await imports.create()
+    await imports.reconcile()
+    await report(imports, "Following")
+    status = {"rollout": {"holdingSince": f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}"}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "old", {"status": status}, subresource="status")
+    await imports.change(stage="CutOver")
+    assert (await imports.reconcile(), (await imports.exchange.read_task())[1].stage) == (
+        "ClusterNotReady",
+        "Following",
+    )
+    world.env.ahead[0] = 601
+    await imports.reconcile()
+    world.env.ahead[0] = 0
+    assert await report(imports, "CutOver", "target") == "CutOver"
+    await imports.change(stage="RolledBack")
+    assert (await imports.reconcile(), (await imports.exchange.read_task())[1].stage) == ("Starting", "RolledBack")
+
+
 async def test_other_resources_wait(imports, world):
     for name in ("old", "orders"):
         await imports.cluster(name)

@@ -50,7 +50,7 @@ async def test_tables_are_restored_while_the_cluster_works(world: World, backup:
     assert volumes["drill"]["emptyDir"] == {"sizeLimit": "5Gi"}
     assert await world.kube.get("Secret", world.namespace, certificate) is not None
     context = await gather(world.namespace, "orders", world.env)
-    assert (context.next_restore, context.has_live_restore) == (None, True)
+    assert (context.restoring, context.has_live_restore) == (None, True)
 
     done = await finish(world, "users", "tables", Result(ok=True, task="tables", reason="Completed", message="Copied."))
     assert [step["name"] for step in done["status"]["steps"]] == ["check", "verify", "tables"]

@@ -233,6 +233,42 @@ def test_a_failover_and_a_deleted_job_end_in_a_true_status(make_shop):
     assert shop.columns() == {"id", "name", "legacy", "a"}
 
 
+def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_shop):
+    shop = make_shop(instances=2)
+    shop.cluster.wait_ready(timeout=TIMEOUT)
+    database, epoch = shop.cluster.database(), shop.cluster.epoch()
+    sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+
+    def waits_for(kind, name, holder):
+        def message():
+            return condition(shop.kubectl.need(kind, name, shop.namespace), "Waiting").get("message", "")
+
+        wait(f"{name} to wait for {holder}", lambda: holder in message() or None, timeout=120, show=message)
+
+    until_released = "DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM item) LOOP PERFORM pg_sleep(0.5); END LOOP; END $$;"
+    shop.apply(
+        {"001_init": CREATE, "002_slow": until_released, "003_index": "CREATE INDEX CONCURRENTLY ON item (name);"}
+    )
+    wait("the slow migration", lambda: database.value(sleeping) or None, timeout=TIMEOUT)
+    shop.cluster.patch({"parameters": {"max_connections": 150}})
+    shop.kubectl.apply(resource("Backup", "later", {"cluster": "shop"}), namespace=shop.namespace)
+    waits_for("databasecluster", "shop", "Migration shop")
+    waits_for("backup", "later", "Migration shop")
+    time.sleep(10)  # several reconciles
+    assert [each["pendingRestart"] for each in shop.cluster.status()["instanceStatuses"]] == [True, True]
+    assert shop.cluster.epoch() == epoch
+
+    database.execute("INSERT INTO item VALUES (1)")
+    assert "invalidIndexes" not in shop.ended("UpToDate")
+    shop.cluster.wait_ready(timeout=TIMEOUT)
+    assert database.value("SHOW max_connections") == "150"
+
+    shop.kubectl.apply(resource("Backup", "last", {"cluster": "shop"}), namespace=shop.namespace)
+    shop.cluster.patch({"hibernate": True})
+    wait("hibernation", lambda: holds(shop.cluster.get(), "Hibernated") or None, timeout=TIMEOUT)
+    assert [holds(each, "Complete") for each in shop.kubectl.list("backup", shop.namespace)] == [True] * 3
+
+
 def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
     shop = make_shop(engine="sqlite")
     shop.kubectl.apply(application(1), namespace=shop.namespace)

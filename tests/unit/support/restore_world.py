@@ -66,7 +66,6 @@ def facts(mode: Mode = Mode.NEW, step: Step | None = None, **given: Any) -> Rest
         "target_uid": "t1" if step not in (None, Step.CHECK) else None,
         "leftover": None,
         "rival": None,
-        "busy": None,
         "safety_name": "back-before",
         "safety": None,
         "work": NO_JOB,

@@ -277,6 +277,8 @@ class RolloutStatus(Model):
     """The last generation at which every Pod was up to date."""
     began_at: Time | None = None
     """Start of a running rollout for an operator upgrade."""
+    holding_since: Time | None = None
+    """First step of a running rollout or scale-down. Backups and Migrations wait for ten minutes at most."""
     outdated: bool | None = None
     """Whether any Pod awaits replacement or restart."""
 

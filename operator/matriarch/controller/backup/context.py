@@ -21,7 +21,6 @@ from matriarch.controller.bootstrap.state import is_searching
 from matriarch.controller.env import Env
 from matriarch.controller.major_upgrade.data_version import with_reported_version
 from matriarch.decide.jobs import Phase
-from matriarch.decide.restore.facts import BUSY
 from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
 from matriarch.kube.cluster_backups import backups_of
@@ -94,13 +93,7 @@ class BackupContext:
         """The Restore that is replacing or loading this cluster's data."""
         return next((r for r in self.restores if (r.get("status") or {}).get("phase") == Phase.RUNNING), None)
 
-    @property
-    def next_restore(self) -> Object | None:
-        """The Restore that a new backup must wait for: the running one, or else one that waits for a running backup.
-
-        Without the second case, back-to-back backups could block a Restore forever.
-        """
-        return self.restoring or next((r for r in self.restores if _waits_for_backup(r)), None)
+    next_restore = restoring
 
 
 async def gather(namespace: str, name: str, env: Env) -> BackupContext:
@@ -166,12 +159,6 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
         else:
             found.add(_named(restore))
     return tuple(sorted(found - {""}))
-
-
-def _waits_for_backup(restore: Object) -> bool:
-    status = restore.get("status") or {}
-    reasons = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
-    return status.get("phase") == Phase.PENDING and BUSY in reasons
 
 
 def is_choosing(restore: Object, now: datetime) -> bool:

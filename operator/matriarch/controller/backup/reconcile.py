@@ -22,17 +22,18 @@ from matriarch.controller.backup.context import (
     prepare,
 )
 from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL, backup_job
+from matriarch.controller.backup.queue import holder_of
 from matriarch.controller.backup.status import backup_status, parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
-from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
+from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.topology import backups as topology_backups
-from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, OtherBackup, plan_backup, refused
+from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Readiness, Verdict
@@ -99,13 +100,14 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     facts = _facts(
         backup, context, place, needs, await _why_it_waits(job_status, place, env, context.namespace), member
     )
-    plan = plan_backup(facts)
-    if plan.make_job and place is not None:  # an earlier reconcile has recorded the backup's name and store
-        plan = await _make(env, backup, context, place, plan, facts, member if isinstance(member, str) else None)
-    await clean_up(env, job_status, delete=plan.drop_job)
-    begun = _begin(backup, context, place) if plan.begin and place is not None else {}
-    written = backup_status(backup, plan, now=context.now, job=name, begun=begun, report=job_status.report)
-    await _write(env, backup, written, exclusive=plan.begin)
+    async with admission(env, context.namespace, context.name, needed=not begun_already) as operations:
+        plan = plan_backup(replace(facts, holder=holder_of(backup, context, operations)))
+        if plan.make_job and place is not None:  # an earlier reconcile has recorded the backup's name and store
+            plan = await _make(env, backup, context, place, plan, facts, member if isinstance(member, str) else None)
+        await clean_up(env, job_status, delete=plan.drop_job)
+        begun = _begin(backup, context, place) if plan.begin and place is not None else {}
+        written = backup_status(backup, plan, now=context.now, job=name, begun=begun, report=job_status.report)
+        await _write(env, backup, written, exclusive=plan.begin)
     await _record_events(env, backup, plan)
     if plan.finished:
         _wake(env, backup)
@@ -164,7 +166,7 @@ def _facts(
         job_seen=bool(status.get("job")),
         cluster=_cluster_facts(backup, context, place, member),
         needs=needs,
-        others=tuple(_other(b) for b in context.open if b["metadata"]["uid"] != metadata["uid"]),
+        holder=None,
         job=job_status.job,
         result=job_status.result,
         physical=backup["spec"].get("method") == "physical",
@@ -178,8 +180,7 @@ def _cluster_facts(
     if context.cluster is None:
         return None
     status = context.cluster.status
-    restoring, spec = context.next_restore, backup["spec"]
-    initial_restore, _ = awaited_restore(context.cluster) or (None, None)
+    spec = backup["spec"]
     unsupported = unsupported_option(spec.get("method"), spec.get("format")) if context.is_sqlite else None
     return ClusterFacts(
         uid=context.cluster.metadata.uid,
@@ -187,8 +188,6 @@ def _cluster_facts(
         # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
         refusal=unsupported if place is not None else _missing_store(backup, context),
-        restoring=restoring["metadata"]["name"] if restoring else initial_restore,
-        safety_backup=(restoring.get("status") or {}).get("safetyBackup") if restoring else None,
         no_member=member if isinstance(member, Verdict) else None,
     )
 
@@ -206,17 +205,6 @@ def _missing_store(backup: Object, context: BackupContext) -> Verdict:
         f"DatabaseCluster {context.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
     )
     return Verdict(Readiness.STALLED, "UnknownStore", message)
-
-
-def _other(backup: Object) -> OtherBackup:
-    status = backup.get("status") or {}
-    ready: Mapping[str, Any] = next((c for c in status.get("conditions") or () if c.get("type") == "Ready"), {})
-    return OtherBackup(
-        name=backup["metadata"]["name"],
-        created=creation_time(backup),
-        started=bool(status.get("backupName")),
-        obstructed=bool(ready) and ready.get("reason") not in ("Queued", "ArchiveBegins"),
-    )
 
 
 async def _place(backup: Object, context: BackupContext, env: Env) -> StoreLocation | None:

@@ -307,6 +307,7 @@ def parse_saved_state(status: Object) -> SavedState:
         # Older operator versions did not write this field. Treat the generation that they observed as rolled out.
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
         updating_since=parse_timestamp(rollout.get("beganAt")),
+        holding_since=parse_timestamp(rollout.get("holdingSince")),
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
         hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))
         if hibernation

@@ -21,7 +21,6 @@ from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.credentials import passwords
 from matriarch.controller.cluster.credentials.certificates import certificates_of, status_credentials
 from matriarch.controller.cluster.credentials.own_certificate import plan_own_certificate
-from matriarch.controller.cluster.hibernation import find_active_job
 from matriarch.controller.cluster.objects import ownership
 from matriarch.controller.cluster.objects.desired import (
     credential_secrets,
@@ -221,7 +220,6 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         restore_name=view.restore_name or view.facts.desired.restore_name,
         closed_for=closed_for,
         zones=env.zones,
-        active_job=await find_active_job(blueprint, env),
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
         tried_by=env.trials.tried_by(key, view.blueprint.image, view.now),

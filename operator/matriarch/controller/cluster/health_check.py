@@ -111,7 +111,7 @@ def _needs_polling(view: ClusterView) -> bool:
     awaits_certificate = view.certificate_condition is not None and view.certificate_condition.status != "True"
     restores = facts.held or facts.suspended or facts.closed_for
     upgrades = str(view.resource["spec"].get("version", version)) != version
-    return bool(restores or upgrades or facts.taken or facts.active_job or awaits_certificate)
+    return bool(restores or upgrades or facts.taken or facts.operations or awaits_certificate)
 
 
 @reconciles(KIND)

@@ -25,20 +25,24 @@ from matriarch.controller.cluster.spec import Unreadable
 from matriarch.controller.cluster.status import refuse, report
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
-from matriarch.controller.maintenance.windows import restarts_held_until
+from matriarch.controller.maintenance.windows import read_windows
 from matriarch.controller.major_upgrade.reconcile import advance_upgrade
 from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import client_access
 from matriarch.controller.sqlite.reconcile import reconcile_sqlite
 from matriarch.controller.topology.reconcile import reconcile_topology
-from matriarch.decide.cluster import rollout, upgrade
+from matriarch.decide.cluster import hibernation, planned_steps, rollout, upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.volume_growth import not_grown
+from matriarch.decide.maintenance.window import closed_until
+from matriarch.decide.major_upgrade.facts import Phase, Step
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources.names import labels
 
@@ -85,9 +89,28 @@ async def _reconcile(key: Key, env: Env) -> float | None:
     health.wake(env, resource)
     view.sync = await advance_sync(view, env)
     if upgrade.unfinished(view.facts):
-        held_until = await restarts_held_until(env.kube, key.namespace, key.name, view.now)
-        view.facts = replace(view.facts, restarts_held_until=held_until)
+        windows = await read_windows(env.kube, key.namespace, key.name, holding_restarts=True)
+        held_until = closed_until(windows, view.now)
+        view.facts = replace(view.facts, restarts_held_until=held_until, has_restart_window=bool(windows))
     plan = decide(view.facts, view.now)
+    async with admission(env, key.namespace, key.name, needed=_may_stop_instances(view, plan)) as operations:
+        if operations:
+            view.facts = replace(view.facts, operations=operations)
+            plan = decide(view.facts, view.now)
+        return await _carry_out(key, resource, view, plan, env)
+
+
+def _may_stop_instances(view: ClusterView, plan: Plan) -> bool:
+    """Return whether a planned step is due, which must first ask whether another operation holds the cluster."""
+    major = view.blueprint.cluster.status.major_upgrade
+    return (
+        planned_steps.has_planned_step(view.facts, plan.actions)
+        or (hibernation.is_stopping(plan.memory) and not hibernation.is_stopping(view.facts.memory))
+        or (major is not None and major.phase == Phase.RUNNING and major.step in (Step.WAIT, Step.STOP))
+    )
+
+
+async def _carry_out(key: Key, resource: Object, view: ClusterView, plan: Plan, env: Env) -> float | None:
     plan = replace(plan, verdict=rollout.note_hold(view.facts, plan.verdict))
     plan = await advance_bootstrap(view, plan, env)
     plan = await advance_upgrade(resource, view, plan, env)

@@ -43,6 +43,7 @@ OWN_CONDITIONS = frozenset(
         "Ready",
         "Reconciling",
         "Stalled",
+        "Waiting",
         "Available",
         "SyncDegraded",
         "PrimarySlow",
@@ -348,6 +349,7 @@ def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
     found = {
         "currentGeneration": memory.current_generation,
         "beganAt": cluster_facts.timestamp(memory.updating_since),
+        "holdingSince": cluster_facts.timestamp(memory.holding_since),
         "outdated": upgrade.unfinished(facts) or None,
     }
     return without_none(found) or None

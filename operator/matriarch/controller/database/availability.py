@@ -51,14 +51,14 @@ async def not_writable(cluster: DatabaseCluster, env: Env) -> Verdict | None:
         return Verdict(Readiness.WORKING, "ClusterIsReplica", message)
     # A restore needs an empty target, and brings the marker that keeps initSql from running again.
     for restore in await env.kube.list("Restore", cluster.metadata.namespace):
-        if restore["spec"]["target"]["cluster"] == name and _is_changing_data(restore):
+        if restore["spec"]["target"]["cluster"] == name and is_changing_data(restore):
             return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for Restore {restore['metadata']['name']}.")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.status.conditions):
         return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None
 
 
-def _is_changing_data(restore: Object) -> bool:
+def is_changing_data(restore: Object) -> bool:
     """An in-place Restore can wait in its first steps for a long time, while clients still need their policies."""
     if is_finished(restore) or is_live(restore["spec"]):
         return False

@@ -10,16 +10,18 @@ from matriarch.api.maintenance import MaintenanceSchedule
 from matriarch.api.model import refusals
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import context
-from matriarch.controller.backup.context import BackupContext, is_finished
+from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import window_of
 from matriarch.controller.online_import.holds import import_hold
+from matriarch.controller.operations import list_for_cluster
 from matriarch.decide.maintenance.plan import ScheduleFacts
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS, REQUEST
 from matriarch.decide.maintenance.window import Window
+from matriarch.decide.operations.holder import MAINTENANCE, Operation, find_holder
+from matriarch.decide.operations.resources import operations_of
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
-from matriarch.kube.errors import NotFound
 from matriarch.resources.jobs.job import job_name
 
 
@@ -83,14 +85,11 @@ async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, e
         return Verdict(Readiness.STALLED, "UnsupportedTopology", message)
     if cluster.hibernates:
         return Verdict(Readiness.READY, "ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
-    if restore := next((r for r in cluster.restores if not is_finished(r)), None):
-        return _waiting(f"Restore {restore['metadata']['name']}")
     if held := await import_hold(env, cluster.namespace, name, only_if_closed=True):
         return Verdict(Readiness.READY, held.reason, held.message)
-    for migration in await _of_cluster("Migration", cluster, env):
-        if ((migration.get("status") or {}).get("run") or {}).get("step"):
-            return _waiting(f"Migration {migration['metadata']['name']}")
-    return None
+    return _held(
+        schedule, cluster, [*cluster.restores, *await list_for_cluster(env, "Migration", cluster.namespace, name)]
+    )
 
 
 async def _obstacle(schedule: MaintenanceSchedule, cluster: BackupContext, env: Env) -> Verdict | None:
@@ -102,20 +101,15 @@ async def _obstacle(schedule: MaintenanceSchedule, cluster: BackupContext, env: 
         return Verdict(Readiness.READY, "ReplicaCluster", message)
     if available is None or available.status != "True":
         return _waiting(f"DatabaseCluster {cluster.name} to accept writes")
-    for other in await _of_cluster("MaintenanceSchedule", cluster, env):
-        if other["metadata"]["uid"] != schedule.metadata.uid and (other.get("status") or {}).get("active"):
-            return _waiting(f"the run of MaintenanceSchedule {other['metadata']['name']}")
-    return None
+    return _held(schedule, cluster, await list_for_cluster(env, "MaintenanceSchedule", cluster.namespace, cluster.name))
+
+
+def _held(schedule: MaintenanceSchedule, cluster: BackupContext, others: list[Object]) -> Verdict | None:
+    holder = find_holder(
+        Operation(MAINTENANCE, schedule.metadata.name, cluster.now), operations_of(others, cluster.now)
+    )
+    return _waiting(str(holder)) if holder is not None else None
 
 
 def _waiting(what: str) -> Verdict:
     return Verdict(Readiness.READY, "WaitingForCluster", f"Waiting for {what}.")
-
-
-async def _of_cluster(kind: str, cluster: BackupContext, env: Env) -> list[Object]:
-    try:
-        return [
-            each for each in await env.kube.list(kind, cluster.namespace) if each["spec"]["cluster"] == cluster.name
-        ]
-    except NotFound:  # Its CRD is not installed.
-        return []

@@ -9,7 +9,6 @@ from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from matriarch.api.cluster.major_upgrade import MajorUpgradeStatus
-from matriarch.controller.cluster.hibernation import find_job_using_database
 from matriarch.controller.cluster.spec import findings, skips_library_check
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
@@ -29,6 +28,7 @@ from matriarch.decide.major_upgrade.facts import (
     Upgrade,
     UpgradeFacts,
 )
+from matriarch.decide.operations.holder import UPGRADE, Operation, find_holder
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.resources.members import PARENT_LABEL
 
@@ -73,7 +73,7 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
     elif step in BACKUP_STEPS:
         facts = replace(facts, backup=await _read_backup(env, b.namespace, child_name(b.name, upgrade, step)))
     elif step in (Step.WAIT, Step.STOP):
-        busy = cluster.closed_for or await find_job_using_database(b, env)
+        busy = cluster.closed_for or str(find_holder(Operation(UPGRADE, b.name, view.now), cluster.operations) or "")
         facts = replace(
             facts, busy=busy, window_opens=await restarts_held_until(env.kube, b.namespace, b.name, view.now)
         )

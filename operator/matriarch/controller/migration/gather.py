@@ -9,8 +9,9 @@ from dataclasses import dataclass, replace
 from matriarch.api.migration import Migration
 from matriarch.api.model import refusals
 from matriarch.controller.backup import context
-from matriarch.controller.backup.context import BackupContext, is_finished
+from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time
+from matriarch.controller.database.availability import is_changing_data
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
@@ -22,8 +23,10 @@ from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
-from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run, Step
+from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run
 from matriarch.decide.migration.revision import current_revision
+from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
+from matriarch.decide.operations.resources import operations_of
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
@@ -55,12 +58,15 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     completed = [
         r["status"].get("finishedAt") for r in others if (r.get("status") or {}).get("phase") == Phase.COMPLETE
     ]
-    restoring = next((r["metadata"]["name"] for r in others if _is_running(r)), None)
+    # No run starts beside these two. It queues for the others once it has a number.
+    own = Operation(MIGRATION, metadata.name, cluster.now, ALL - {RESTORE, HIBERNATION})
+    holder = find_holder(own, operations_of(filter(None, [*others, cluster.cluster_object]), cluster.now))
     history = migration.status.history
     facts = MigrationFacts(
         now=cluster.now,
         uid=metadata.uid,
         revision=current_revision(_revision(migration, cluster, config_map), topology.settings_digest(cluster), run),
+        name=metadata.name,
         run=run,
         backs_up=spec.backs_up,
         rehearses=bool(spec.rehearse),
@@ -68,13 +74,13 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         own_tool=spec.tool == "command",
         selector=spec.application_selector.match_labels if spec.application_selector else None,
         resolve=resolve if resolve != migration.status.resolved else None,
-        obstacle=_obstacle(migration, cluster, config_map, restoring)
+        obstacle=_obstacle(migration, cluster, config_map, holder)
         or await import_hold(env, metadata.namespace, spec.cluster),
         awaited_extensions=await awaited_extensions(cluster, env),
         failed_migrations=tuple(history.failed or ()) if history is not None else (),
         cluster_exists=cluster.cluster is not None,
-        open_backup=next((b["metadata"]["name"] for b in cluster.open), None),
-        restoring=restoring,
+        restoring=holder.name if holder is not None and holder.kind is RESTORE else None,
+        data_replaced=any("inPlace" in r["spec"] and is_changing_data(r) for r in others),
         restored_at=parse_time(max(filter(None, completed), default=None)),
     )
     if run is None or run.step is None:
@@ -82,7 +88,6 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     name, selector = child_name(migration, run), run.selector or facts.selector
     facts = replace(
         facts,
-        earlier_run=await _earlier_run(migration, env) if run.step is Step.CHECK else None,
         workloads=await read_workloads(env, metadata.namespace, selector, ends=True) if selector else (),
         backup=backup_outcome(name, next((b for b in cluster.backups if b["metadata"]["name"] == name), None)),
         restore=_child(name, cluster.restores),
@@ -144,7 +149,7 @@ def _revision(migration: Migration, cluster: BackupContext, config_map: Object |
 
 
 def _obstacle(
-    migration: Migration, cluster: BackupContext, config_map: Object | None, restoring: str | None
+    migration: Migration, cluster: BackupContext, config_map: Object | None, holder: Operation | None
 ) -> Verdict | None:
     spec, name = migration.spec, migration.spec.cluster
     if invalid := refusals(spec, "spec"):
@@ -163,23 +168,10 @@ def _obstacle(
             "spec.backup.stores, or set backup.enabled to false in this Migration."
         )
         return Verdict(Readiness.STALLED, "NoStore", message)
-    if restoring is not None:
-        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for Restore {restoring}.")
+    if holder is not None:
+        return waiting_for(holder, "ClusterNotReady")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
         return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
-    return None
-
-
-async def _earlier_run(migration: Migration, env: Env) -> str | None:
-    assert migration.status.run is not None
-    own = (migration.status.run.started_at, migration.metadata.name)
-    for other in await env.kube.list("Migration", migration.metadata.namespace):
-        run = (other.get("status") or {}).get("run") or {}
-        if other["spec"]["cluster"] != migration.spec.cluster or not run.get("step"):
-            continue
-        # Start times are whole seconds, so a run that is past its check goes first whatever its name.
-        if run["step"] != Step.CHECK or (run["startedAt"], other["metadata"]["name"]) < own:
-            return str(other["metadata"]["name"])
     return None
 
 
@@ -194,7 +186,3 @@ def _child(name: str, candidates: tuple[Object, ...]) -> ChildFacts:
 
 def _is_owned_by(obj: Object, uid: str) -> bool:
     return any(ref["uid"] == uid for ref in obj["metadata"].get("ownerReferences") or ())
-
-
-def _is_running(restore: Object) -> bool:
-    return not is_finished(restore) and not restore["metadata"].get("deletionTimestamp")

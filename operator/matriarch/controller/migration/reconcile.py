@@ -13,6 +13,7 @@ from matriarch.controller.migration import children, topology
 from matriarch.controller.migration.gather import Gathered, gather
 from matriarch.controller.migration.status import migration_gauges, migration_status
 from matriarch.controller.migration.tool_login import grant_tool_login, revoke_tool_login
+from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application
@@ -40,14 +41,17 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     migration = Migration.model_validate(found)
     gathered = await gather(migration, env)
     busy = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
-    gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy))
-    plan = plan_migration(gathered.facts)
-    if gathered.facts.run is not None and gathered.facts.run.step is Step.REHEARSE:
+    run = gathered.facts.run
+    if run is not None and run.step is Step.REHEARSE:
         files = {b["metadata"]["name"]: (b.get("status") or {}).get("backupName") for b in gathered.cluster.backups}
         await record_attempt(
             env, key.namespace, files.get(gathered.facts.backup.name), gathered.job.report, "A rehearsal"
         )
-    found = await _record(env, found, gathered, plan)
+    may_wait = run is not None and run.step in (Step.CHECK, Step.DEPLOY) and not gathered.job.active
+    async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
+        gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
+        plan = plan_migration(gathered.facts)
+        found = await _record(env, found, gathered, plan)
     try:
         await _act(env, found, migration, gathered, plan)
     except REFUSALS as error:

@@ -51,14 +51,9 @@ async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -
     if len(set(owners.values())) > 1:
         message = f"Create the target with the source's bootstrap.owner, {owners['source']}."
         raise Refused(message, reason="OwnerDiffers")
-    migrations = await env.kube.list("Migration", namespace)
-    migrating = {m["spec"]["cluster"] for m in migrations if ((m.get("status") or {}).get("run") or {}).get("step")}
     for cluster in clusters.values():
         if verdict := await not_writable(cluster, env):
             raise Unavailable(verdict.message, reason=verdict.reason)
-        upgrade = cluster.status.major_upgrade
-        if cluster.name in migrating or (upgrade is not None and upgrade.phase == "Running"):
-            raise Unavailable(f"Waiting for a Migration or upgrade of {cluster.name}.", reason="ClusterNotReady")
 
 
 async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) -> None:

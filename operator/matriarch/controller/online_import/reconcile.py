@@ -17,9 +17,11 @@ from matriarch.controller.online_import import clusters
 from matriarch.controller.online_import.credentials import ImportCredentials
 from matriarch.controller.online_import.objects import ImportObjects
 from matriarch.controller.online_import.status import notify_clusters, worker_verdict, write_status
+from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.decide.online_import.stages import DELETED, RETRY, VERIFY
+from matriarch.decide.operations.holder import CUTOVER, IMPORT, Operation, find_holder, waiting_for
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.import_spec import Report, Request
 from matriarch.kube.client import Object
@@ -52,9 +54,17 @@ async def reconcile_import(key: Key, env: Env) -> float | None:
         await _keep_finished(env, found, resource, {**fields, "phase": "Finished"})
         return FINISHED_POLL
     request = await _request(env, resource)
-    if obstacle := await _run_worker(env, found, resource, request):
-        await objects.update_request(request)
-    await write_status(env, found, obstacle or worker_verdict(key.name, report, request, env.now()), fields)
+    # A rollback never waits, and neither does a request that the worker has taken up.
+    is_new = report is None or report.request != request.id
+    cuts_over = is_new and request.stage == "CutOver" and fields.get("phase") in ("Following", "Copied")
+    names = clusters.cluster_names(resource).values()
+    async with admission(env, key.namespace, *names, needed=cuts_over or not _has_finalizer(found)) as operations:
+        holder = find_holder(Operation(CUTOVER if cuts_over else IMPORT, key.name, env.now()), operations)
+        if holder is not None:  # a worker continues with its previous request
+            obstacle: Verdict | None = waiting_for(holder, "ClusterNotReady")
+        elif obstacle := await _run_worker(env, found, resource, request):
+            await objects.update_request(request)
+        await write_status(env, found, obstacle or worker_verdict(key.name, report, request, env.now()), fields)
     return POLL
 
 

@@ -20,6 +20,7 @@ from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import JobDependency, Phase
+from matriarch.decide.operations.resources import parent_migration
 from matriarch.decide.restore.facts import (
     NO_JOB,
     STEPS,
@@ -78,7 +79,7 @@ async def facts(
         )
     seen = await in_place.read_in_place_state(env, restore, context, mode, step)
     rival, gives_way = _rival(found, context)
-    busy, work = _busy(context, safety_name), NO_JOB
+    work = NO_JOB
     if job_of_step is not None:
         work = StepJob(
             made=status.attempt or 0,
@@ -107,8 +108,8 @@ async def facts(
         rival=rival,
         rival_gives_way=gives_way,
         later=_later(found, context),
-        busy=busy["metadata"]["name"] if busy is not None else None,
-        busy_heard=_heard(busy) if busy is not None else _last_end(context),
+        parent=parent_migration(found["metadata"]),
+        busy_heard=max(filter(None, map(_last_activity, context.backups)), default=None),
         safety_name=safety_name,
         safety=backup_outcome(safety_name, safety) if safety is not None else None,
         work=work,
@@ -272,19 +273,10 @@ def _lacks_backup(restore: Object) -> bool:
     return status.get("phase") == Phase.PENDING and "MissingBackup" in reasons
 
 
-def _busy(context: BackupContext, safety_name: str) -> Object | None:
-    begun = (b for b in context.open if (b.get("status") or {}).get("backupName"))
-    return next((b for b in begun if b["metadata"]["name"] != safety_name), None)
-
-
-def _heard(backup: Object) -> datetime | None:
-    status = backup["status"]
-    return parse_time((status.get("progress") or {}).get("updatedAt") or status.get("startedAt"))
-
-
-def _last_end(context: BackupContext) -> datetime | None:
-    ends = (parse_time((b.get("status") or {}).get("finishedAt")) for b in context.backups)
-    return max((end for end in ends if end is not None), default=None)
+def _last_activity(backup: Object) -> datetime | None:
+    status = backup.get("status") or {}
+    progress_at = (status.get("progress") or {}).get("updatedAt")
+    return parse_time(status.get("finishedAt") or progress_at or status.get("startedAt"))
 
 
 def safety_backup_name(restore: Restore) -> str:

@@ -25,6 +25,7 @@ from matriarch.controller.jobs.lifecycle import (
 )
 from matriarch.controller.jobs.status import ABSENT
 from matriarch.controller.jobs.template import job_template
+from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application, credentials, live_jobs, recovery_target, verification
@@ -37,6 +38,7 @@ from matriarch.controller.sqlite import litestream_restore
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
 from matriarch.decide.jobs import Phase
+from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs import spec as job_spec
@@ -70,6 +72,15 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         return await reconcile_conversion(found, restore, env)
     if is_whole and await topology_restore.concerns_members(restore, env):
         return await topology_restore.reconcile_restore(found, restore, env)
+    may_start = restore.spec.in_place is not None and restore.status.phase != Phase.RUNNING
+    async with admission(env, key.namespace, target, needed=may_start) as operations:
+        return await _advance(key, found, restore, operations, env, is_whole=is_whole)
+
+
+async def _advance(
+    key: Key, found: Object, restore: Restore, operations: tuple[Operation, ...], env: Env, *, is_whole: bool
+) -> float | None:
+    target = restore.spec.target.cluster
     context = await gather(key.namespace, target, env)
     source = await source_of(restore, env)
     mode = _mode(restore, source)
@@ -87,7 +98,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
     if step is Step.VERIFY and source.shipped and job_status.job is None:
         shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
         facts, source = replace(facts, unsettled=unsettled), replace(source, shipped_until=shipped_until)
-    plan = plan_restore(facts)
+    plan = plan_restore(replace(facts, operations=operations))
     # With a recovery target or another copy of the store, a failure need not be the Backup's.
     if (
         is_whole

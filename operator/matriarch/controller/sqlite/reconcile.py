@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_there
 from matriarch.controller.cluster.objects.metadata import sync_metadata
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
+from matriarch.controller.operations import admission
 from matriarch.controller.sqlite.gather import SqliteView, gather
 from matriarch.controller.sqlite.restore import node_of_source
 from matriarch.controller.sqlite.status import report
-from matriarch.decide.cluster import storage_class
+from matriarch.decide.cluster import hibernation, storage_class
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.operations.holder import HIBERNATION, Operation, find_holder
 from matriarch.decide.sqlite.cluster import SqlitePlan, not_grown, plan_cluster
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -26,7 +30,17 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     """Reconcile one cluster, and return the seconds until its next reconcile. Raises Unreadable."""
     view = await gather(resource, env)
     health.wake(env, resource)
+    b = view.blueprint
+    begins_to_stop = view.facts.hibernates and all(c.type != "Hibernated" for c in b.cluster.status.conditions)
+    async with admission(env, b.namespace, b.name, needed=begins_to_stop) as operations:
+        if (holder := find_holder(Operation(HIBERNATION, b.name, env.now()), operations)) is None:
+            return await _carry_out(plan_cluster(view.facts), view, env)
+    view = replace(view, facts=replace(view.facts, hibernate=False))
     plan = plan_cluster(view.facts)
+    return await _carry_out(replace(plan, verdict=hibernation.postpone(plan.verdict, str(holder))), view, env)
+
+
+async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
     verdict, interval = plan.verdict, view.blueprint.defaults.health_interval_milliseconds / 1000
     try:
         if plan.manage:

@@ -14,16 +14,20 @@ from matriarch.controller.backup.context import (
     PINNED_LABEL,
     BackupContext,
     cluster_store_location,
+    creation_time,
     is_finished,
     is_pinned,
 )
 from matriarch.controller.backup.job import MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR
+from matriarch.controller.backup.queue import holder_of
 from matriarch.controller.backup.status import one_shot_conditions, parse_time, rfc3339
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import create_if_absent
+from matriarch.controller.operations import admission
 from matriarch.controller.topology import restore_point
 from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.backup.plan import queue_verdict
 from matriarch.decide.backup.schedule import run_name
 from matriarch.decide.jobs import Phase
 from matriarch.decide.topology.backup import PHYSICAL_ONLY, Part, combine, spec_to_restore
@@ -39,19 +43,24 @@ PINNED_FOR = "matriarch.dev/pinned-for"
 
 
 async def reconcile_backups(context: BackupContext, env: Env) -> float | None:
-    """Move the oldest unfinished Backup on, and return the seconds until the next reconcile."""
+    """Move the unfinished Backups on, and return the seconds until the next reconcile."""
     await _pin_members_backups(context, env)
     await _delete_orphaned_parts(context, env)
-    if not context.open:
-        return None
-    backup = await run_once.mark_started(env, context.open[0])
+    for backup in context.open:
+        await _advance(await run_once.mark_started(env, backup), context, env)
+    return POLL if context.open else None
+
+
+async def _advance(backup: Object, context: BackupContext, env: Env) -> None:
     status = dict(backup.get("status") or {})
-    verdict = run_once.detect_recreation(backup) or _refusal(backup, context)
-    verdict = verdict or await _back_up_members(backup, status, context, env)
-    if verdict is None and _is_sharded(context):
-        verdict = await restore_point.advance(backup, status, context, env)
-    await _record(backup, status, verdict, env)
-    return POLL
+    async with admission(env, context.namespace, context.name, needed="backupName" not in status) as operations:
+        verdict = run_once.detect_recreation(backup) or _refusal(backup, context)
+        if verdict is None and (holder := holder_of(backup, context, operations)) is not None:
+            verdict = queue_verdict(holder, context.now - creation_time(backup))
+        verdict = verdict or await _back_up_members(backup, status, context, env)
+        if verdict is None and _is_sharded(context):
+            verdict = await restore_point.advance(backup, status, context, env)
+        await _record(backup, status, verdict, env)
 
 
 def part_of(found: Object | None, name: str) -> Part:

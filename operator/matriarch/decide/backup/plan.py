@@ -25,6 +25,7 @@ from matriarch.decide.jobs import (
     start_timed_out,
     why_failed,
 )
+from matriarch.decide.operations.holder import HIBERNATION, RESTORE, Operation, waiting_for
 from matriarch.decide.verdict import Readiness, Verdict
 
 START_WITHIN = timedelta(hours=1)
@@ -38,8 +39,6 @@ Backups do.
 QUEUE_WITHIN = timedelta(hours=24)
 """How long a Backup waits for its turn."""
 
-RESTORING = "RestoreInProgress"
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
@@ -50,24 +49,8 @@ class ClusterFacts:
     ready_instances: int
     refusal: Verdict | None
     """Why its settings do not allow this backup: it has no store, or none with the requested name."""
-    restoring: str | None
-    """The Restore that is replacing its data in place, or will once the running backup is done."""
-    safety_backup: str | None
-    """The Backup that this Restore waits for."""
     no_member: Verdict | None = None
     """Why no instance can be read for a physical backup now. None if one can, or if the backup is logical."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OtherBackup:
-    """Another unfinished Backup of the same cluster."""
-
-    name: str
-    created: datetime
-    started: bool
-    """Whether its name in the store has been chosen."""
-    obstructed: bool
-    """Whether it lacks a prerequisite of its own, in which case it does not block later Backups."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +71,8 @@ class BackupFacts:
     """Whether Job number `jobs_made` has been seen at least once."""
     cluster: ClusterFacts | None
     needs: tuple[JobDependency, ...]
-    others: tuple[OtherBackup, ...]
+    holder: Operation | None
+    """The operation that it must wait for before it starts."""
     job: JobFacts | None
     """Job number `jobs_made`, if it exists."""
     result: Result | None
@@ -128,27 +112,13 @@ def plan_backup(facts: BackupFacts) -> BackupPlan:
 
 
 def _waiting(facts: BackupFacts) -> BackupPlan:
-    age = facts.now - facts.created
     obstacle = _obstacle(facts)
     if obstacle is not None:
-        since = None  # waiting for a restore counts as queueing, because there is nothing to fix
-        if obstacle.reason != RESTORING:
-            # A clock that ran ahead may have saved a future time.
-            since = min(facts.lacks_since or facts.now, facts.now)
-        late = age > QUEUE_WITHIN if since is None else facts.now - since > START_WITHIN
-        if obstacle.standing is Readiness.STALLED or late:
+        # A clock that ran ahead may have saved a future time.
+        since = None if obstacle.queued else min(facts.lacks_since or facts.now, facts.now)
+        if obstacle.standing is Readiness.STALLED or (since is not None and facts.now - since > START_WITHIN):
             return _failed(facts, obstacle.reason, obstacle.message)
         return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=REQUEUE_DELAY)
-    ahead = _ahead(facts)
-    if ahead is not None:
-        if age > QUEUE_WITHIN:
-            return _failed(
-                facts,
-                "NeverStarted",
-                f"{ahead}. Gave up after {_hours(QUEUE_WITHIN)}; create a new Backup when that one is done.",
-            )
-        verdict = Verdict(Readiness.WORKING, "Queued", f"{ahead}; a cluster runs only one backup at a time.")
-        return BackupPlan(phase=Phase.PENDING, verdict=verdict, requeue=REQUEUE_DELAY)
     return BackupPlan(
         phase=Phase.RUNNING,
         verdict=Verdict(Readiness.WORKING, "Starting", "The backup Job is being created."),
@@ -265,12 +235,8 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
     for need in facts.needs:
         if (verdict := check_dependency(need)) is not None:
             return verdict
-    if cluster.restoring is not None and cluster.safety_backup != facts.name:
-        return Verdict(
-            Readiness.WORKING,
-            RESTORING,
-            f"Restore {cluster.restoring} is replacing this cluster's data; the backup starts when it has finished.",
-        )
+    if facts.holder is not None:
+        return queue_verdict(facts.holder, facts.now - facts.created)
     if cluster.ready_instances == 0:
         return Verdict(
             Readiness.WORKING,
@@ -280,17 +246,13 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
     return cluster.no_member
 
 
-def _ahead(facts: BackupFacts) -> str | None:
-    """Return why it is not this Backup's turn, worded to start a sentence, or None if it is."""
-    running = sorted(other.name for other in facts.others if other.started)
-    if running:
-        return f"Waiting for Backup {running[0]}, which is running"
-    before = sorted(
-        (other.created, other.name)
-        for other in facts.others
-        if not other.obstructed and (other.created, other.name) < (facts.created, facts.name)
-    )
-    return f"Waiting for Backup {before[0][1]}, which was created earlier" if before else None
+def queue_verdict(holder: Operation, waited: timedelta) -> Verdict:
+    """Return the verdict of a Backup that waits for its turn. It is Stalled once the Backup gives up."""
+    reason = {RESTORE: "RestoreInProgress", HIBERNATION: "ClusterNotReady"}.get(holder.kind)
+    if waited <= QUEUE_WITHIN:
+        return waiting_for(holder, reason or "Queued")
+    message = f"Gave up after waiting {QUEUE_WITHIN // timedelta(hours=1)} hours for {holder}. Create a new Backup."
+    return Verdict(Readiness.STALLED, reason or "NeverStarted", message)
 
 
 def _at_work(job: JobFacts, result: Result | None) -> Verdict:
@@ -315,7 +277,3 @@ def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:
         job_seen=facts.job_seen or facts.job is not None,
         finished=True,
     )
-
-
-def _hours(time: timedelta) -> str:
-    return f"{time // timedelta(hours=1)} hours"

@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 
 from matriarch.decide.cluster.certificates import CertificatePlan
 from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.operations.holder import Operation
 
 
 class Ref(NamedTuple):
@@ -255,6 +256,7 @@ class SavedState:
     down_since: datetime | None = None  # when the outage began; a replica may have been cloning for an hour before
     current_generation: int | None = None  # the last spec generation at which every Pod was up to date
     updating_since: datetime | None = None  # set while Pods are replaced for an operator upgrade
+    holding_since: datetime | None = None  # set while other operations wait for a rollout or scale-down
     placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last reconcile
     hibernation: Hibernation | None = None
 
@@ -290,7 +292,8 @@ class ClusterSnapshot:
     closed_for: str = ""  # the operation that replaces the data in place, during which clients are refused
     policy_noted: bool = True  # the Lease records the same deletion policy as the spec
     restarts_held_until: datetime | None = None  # when the closed maintenance window opens, if restarts wait for it
-    active_job: str = ""  # if the spec asks for hibernation: a Job that still needs the database
+    has_restart_window: bool = False  # restarts are confined to a maintenance window
+    operations: tuple[Operation, ...] = ()  # read only when a planned step is due
     zones: Mapping[str, str] = field(default_factory=dict)  # by node, if Kubernetes is known to have several
 
     @property

@@ -15,6 +15,7 @@ from matriarch.decide.cluster.actions import Action, CreatePod, DeletePod, Plan
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Hibernation, SavedState
 from matriarch.decide.cluster.terminating_pvcs import has_terminating_pvc
+from matriarch.decide.operations.holder import HIBERNATION, Operation, find_holder
 from matriarch.decide.verdict import Readiness, Verdict
 
 CLOSED_BY = "hibernation"
@@ -35,7 +36,7 @@ def is_stopping(memory: SavedState) -> bool:
     return memory.hibernation is not None and memory.hibernation.state != "Waking"
 
 
-def obstacle(facts: ClusterSnapshot, memory: SavedState) -> str:
+def obstacle(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> str:
     """Return what the cluster has to wait for before it stops, or an empty string."""
     if deleted := [i.name for i in facts.instances if i.pod is not None and has_terminating_pvc(i)]:
         return f"the replacement of {', '.join(deleted)}, whose PVC would be deleted with its Pod"
@@ -43,12 +44,14 @@ def obstacle(facts: ClusterSnapshot, memory: SavedState) -> str:
         return ""
     if memory.switchover is not None and memory.switchover.state == "running":
         return "the switchover"
-    return facts.closed_for or facts.active_job
+    return facts.closed_for or str(
+        find_holder(Operation(HIBERNATION, facts.desired.cluster, now), facts.operations) or ""
+    )
 
 
 def stop(facts: ClusterSnapshot, memory: SavedState, actions: Iterable[Action], now: datetime) -> Plan:
     """Return the next step towards hibernation, after `actions`."""
-    memory = replace(memory, updating_since=None)  # other clusters must not wait for this one's upgrade
+    memory = replace(memory, updating_since=None, holding_since=None)  # nothing must wait for its rollout
     pods = {i.name: i.pod for i in facts.instances if i.pod is not None}
     if not pods:
         return Plan(tuple(actions), HIBERNATED, _enter(memory, "Hibernated", now), facts.desired.health_interval)
@@ -65,12 +68,12 @@ def stop(facts: ClusterSnapshot, memory: SavedState, actions: Iterable[Action], 
     return Plan((*actions, *deletions), verdict, memory, _POLL)
 
 
-def postpone(plan: Plan, waits_for: str) -> Plan:
-    """Amend the ordinary plan of a cluster that cannot hibernate yet."""
-    verdict = plan.verdict
+def postpone(verdict: Verdict, waits_for: str) -> Verdict:
+    """Amend the ordinary verdict of a cluster that cannot hibernate yet."""
+    message = f"Hibernation waits for {waits_for}."
     if verdict.standing is Readiness.READY:
-        verdict = Verdict(Readiness.WORKING, "HibernationPending", f"Hibernation waits for {waits_for}.")
-    return replace(plan, verdict=verdict)
+        return Verdict(Readiness.WORKING, "HibernationPending", message, queued=True)
+    return replace(verdict, message=f"{verdict.message.rstrip('.')}. {message}", queued=True)
 
 
 def wake(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:

@@ -18,6 +18,7 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster import (
     hibernation,
     name_conflicts,
+    planned_steps,
     rollout,
     storage_class,
     switchover,
@@ -92,6 +93,8 @@ def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     The policy is recorded even if everything else is blocked, because that may be why a user deletes the cluster.
     """
     plan = _steps(facts, now)
+    if facts.desired.hibernate and plan.verdict.reason in ("Restoring", "StartingRestored") and not plan.verdict.queued:
+        plan = replace(plan, verdict=hibernation.postpone(plan.verdict, facts.closed_for or "the restored data"))
     if facts.policy_noted or facts.lease is None or facts.erasing:
         return plan
     return replace(plan, actions=(NotePolicy(), *plan.actions))
@@ -125,8 +128,9 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         return _restored(facts, facts.lease, memory, [*actions, *rollout.replace_broken_pods(facts, now)])
     if not facts.desired.hibernate:
         return hibernation.wake(_running(facts, memory, actions, now), facts, now)
-    if waits_for := hibernation.obstacle(facts, memory):
-        return hibernation.postpone(hibernation.wake(_running(facts, memory, actions, now), facts, now), waits_for)
+    if waits_for := hibernation.obstacle(facts, memory, now):
+        plan = hibernation.wake(_running(facts, memory, actions, now), facts, now)
+        return replace(plan, verdict=hibernation.postpone(plan.verdict, waits_for))
     return hibernation.stop(facts, memory, actions, now)
 
 
@@ -144,10 +148,12 @@ def _discard_wrong_class(facts: ClusterSnapshot) -> list[Action]:
 def _running(facts: ClusterSnapshot, memory: SavedState, actions: list[Action], now: datetime) -> Plan:
     """Plan for a cluster whose instances should run."""
     actions += _volumes_and_pods(facts)
-    leaving = _leaving(facts)
-    actions += leaving
-    disruption, memory, note = one_disruption(facts, memory, now, busy=any(isinstance(a, DeletePod) for a in leaving))
-    actions += disruption
+    leaving, removal_waits = planned_steps.admit(facts, _leaving(facts))
+    steps, started, note = one_disruption(facts, memory, now, busy=any(isinstance(a, DeletePod) for a in leaving))
+    steps, restart_waits = planned_steps.admit(facts, steps)
+    actions += [*leaving, *steps]
+    note = restart_waits or note or removal_waits
+    memory = planned_steps.update_saved_state(facts, memory if restart_waits else started, actions, now)
     verdict = upgrade.note_pending_upgrade(
         facts, replica_cluster_status.assess(facts) or assess(facts, memory, note, now)
     )

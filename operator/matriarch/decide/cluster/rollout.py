@@ -66,11 +66,16 @@ def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
     return i.pod is not None and i.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
 
 
+def needs_replacement(facts: ClusterSnapshot, i: Instance) -> bool:
+    """Return whether the instance needs a new Pod as a repair, whatever the spec."""
+    return terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i)
+
+
 def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
     """Return whether the Pod differs from the desired one, is locked out of the API server, or has a deleted PVC."""
     if i.pod is None or i.pod.terminating:
         return False
-    if terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i):
+    if needs_replacement(facts, i):
         return True
     restart = facts.desired.restart is not None and i.pod.restart != facts.desired.restart
     return i.pod.hash != i.wanted_hash or restart
@@ -160,7 +165,7 @@ def is_held(facts: ClusterSnapshot) -> bool:
     """
     restart = facts.desired.restart
     urgent = any(
-        terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i) or restart not in (None, i.pod.restart)
+        needs_replacement(facts, i) or restart not in (None, i.pod.restart)
         for i in facts.instances
         if i.pod is not None and i.name in facts.desired.instances
     )

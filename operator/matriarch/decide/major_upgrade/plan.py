@@ -135,7 +135,8 @@ def _wait(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
         plan = _working(facts, upgrade, f"The maintenance window opens at {facts.window_opens:%Y-%m-%d %H:%M %Z}.")
         return replace(plan, verdict=replace(plan.verdict, standing=facts.cluster.standing))  # Deployments can go on.
     if facts.busy or not facts.healthy:
-        return _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
+        plan = _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
+        return replace(plan, verdict=replace(plan.verdict, queued=True)) if facts.healthy else plan
     return _enter(facts, replace(upgrade, stopped_at=facts.now), Step.STOP)
 
 

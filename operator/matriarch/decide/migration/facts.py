@@ -8,6 +8,7 @@ from enum import Enum, StrEnum, auto
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobFacts, Phase, Result
+from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore.facts import Workload
 from matriarch.decide.verdict import Verdict
 
@@ -71,6 +72,7 @@ class MigrationFacts:
     now: datetime
     uid: str
     revision: str
+    name: str = ""
     run: Run | None = None
 
     backs_up: bool = True
@@ -89,13 +91,14 @@ class MigrationFacts:
     failed_migrations: tuple[str, ...] = ()
     """Those that the history records as failed, as far as it is known."""
     cluster_exists: bool = True
-    earlier_run: str | None = None
-    """Another Migration of the cluster whose run started first and has not finished."""
+    operations: tuple[Operation, ...] = ()
+    """The cluster's operations, in the steps that may have to wait for one."""
     other_operation: str | None = None
     """The operation of a multi-primary or sharded cluster that the deploy waits for, such as `rebalance`."""
-    open_backup: str | None = None
     restoring: str | None = None
-    """A Restore of the cluster that has not finished and is not this run's."""
+    """A Restore of the cluster that is running or queued, and is not this run's."""
+    data_replaced: bool = False
+    """Such a Restore has begun to disconnect the clients."""
     restored_at: datetime | None = None
     """When the newest such Restore completed."""
     workloads: tuple[Workload, ...] = ()

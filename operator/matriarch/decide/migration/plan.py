@@ -14,6 +14,7 @@ from datetime import timedelta
 from matriarch.decide.jobs import Phase, why_failed
 from matriarch.decide.migration.advice import with_next_step
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.restore.application import APPLICATION_WITHIN
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
@@ -118,8 +119,9 @@ def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
 
 
 def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    if facts.earlier_run is not None:
-        return _wait(run, "AnotherMigration", f"Waiting for Migration {facts.earlier_run} of the same cluster.")
+    if facts.job is None and (waiting := _wait_for_turn(facts, run, beside_backups=True)) is not None:
+        return waiting
+    run = replace(run, created=True)
     if (unfinished := _job_step(facts, run, "check")) is not None:
         return unfinished
     if facts.pending == 0:
@@ -127,15 +129,13 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if run.check_only:
         message = f"The database was restored, and {facts.pending} migrations are pending again."
         return _fail(facts, run, Failure("DatabaseRestored", message))
-    if facts.selector is None:
-        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
-    if not facts.workloads:
+    if facts.selector is not None and not facts.workloads:
         message = f"applicationSelector matches no Deployment or StatefulSet in this namespace. {_UNCHANGED}"
         return _fail(facts, run, Failure("MissingApplication", message))
-    if facts.backs_up and facts.open_backup is not None:  # the stopped application would wait for it too
-        return _wait(
-            run, "BackupInProgress", f"Waiting for Backup {facts.open_backup} before stopping the application."
-        )
+    if (waiting := _wait_for_turn(facts, run, beside_backups=not facts.backs_up)) is not None:
+        return waiting
+    if facts.selector is None:
+        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
     return _enter(facts, replace(run, selector=facts.selector, may_restore=facts.restores), Step.STOP_APPLICATION)
 
 
@@ -174,17 +174,21 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
     job, result = facts.job, facts.result
     if job is None and not run.created:
         if facts.other_operation is not None:
-            return _wait(run, "ClusterNotReady", f"Waiting for the cluster's operation {facts.other_operation}.")
-        return _stay(run, Action.CREATE_JOB)
+            return MigrationPlan(
+                run, waiting_for(f"the cluster's operation {facts.other_operation}", "ClusterNotReady")
+            )
+        return _wait_for_turn(facts, run, beside_backups=True) or _stay(run, Action.CREATE_JOB)
     run = replace(run, created=True)
     state = await_job(job, result, "deploy", facts.now, needs_result=True).state
     if job is not None and state in (WaitState.RUNNING, WaitState.NOT_STARTED):
-        stuck = state is WaitState.NOT_STARTED
-        return _stay(run, Action.DELETE_JOB if stuck else None, job.waiting or _follow(job.name))
+        ends = state is WaitState.NOT_STARTED or facts.data_replaced  # its next Pod would change the restored data
+        return _stay(run, Action.DELETE_JOB if ends else None, job.waiting or _follow(job.name))
     if state is WaitState.SUCCEEDED:
         return _wind_up(facts, run)
     if facts.job_has_pods:
         return _stay(run, detail="Waiting for the Pod of the deploy to stop.")
+    if facts.data_replaced:
+        return _fail(facts, run, Failure("DatabaseRestored", f"Restore {facts.restoring} interrupted the deploy."))
     if result is None or facts.pending is None:
         cause = why_failed(job, result, "deploy")[1] if job else "The Job of the deploy was deleted or did not start."
         failure = Failure(INTERRUPTED, f"{cause} Some statements may have been applied.")
@@ -293,8 +297,14 @@ def _stay(run: Run, action: Action | None = None, detail: str = "") -> Migration
     return MigrationPlan(run, Verdict(Readiness.WORKING, reason, f"{message} {detail}".strip()), action)
 
 
-def _wait(run: Run, reason: str, message: str) -> MigrationPlan:
-    return MigrationPlan(run, Verdict(Readiness.WORKING, reason, message))
+def _wait_for_turn(facts: MigrationFacts, run: Run, *, beside_backups: bool) -> MigrationPlan | None:
+    """A run queues before and after its check. It asks again before the deploy, since a long step lets restarts in."""
+    queued_at = run.started_at if run.step is Step.CHECK else None
+    own = Operation(MIGRATION, facts.name, queued_at, frozenset({BACKUP} if beside_backups else ()))
+    if (holder := find_holder(own, facts.operations)) is None:
+        return None
+    reason = {MIGRATION: "AnotherMigration", BACKUP: "BackupInProgress"}.get(holder.kind, "ClusterNotReady")
+    return MigrationPlan(run, waiting_for(holder, reason))
 
 
 def _running(facts: MigrationFacts) -> str:

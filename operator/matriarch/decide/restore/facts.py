@@ -9,10 +9,8 @@ from enum import StrEnum
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobDependency, JobFacts, Phase, Result
+from matriarch.decide.operations.holder import Operation, OperationKind
 from matriarch.decide.verdict import Verdict
-
-BUSY = "BackupInProgress"
-"""The reason for an in-place Restore that has all its prerequisites but waits for a running backup."""
 
 
 class Mode(StrEnum):
@@ -226,10 +224,12 @@ class RestoreFacts:
     """A volume or Lease left by a deleted cluster with the target's name."""
     rival: str | None
     """Another Restore into this target that is running, or that was created earlier and is unfinished."""
-    busy: str | None
-    """A running Backup of the target, other than this Restore's own."""
     safety_name: str
     safety: BackupOutcome | None
+    operations: tuple[Operation, ...] = ()
+    """Those of the target, while an in-place Restore has yet to start."""
+    parent: tuple[OperationKind, str] | None = None
+    """The Migration that created it."""
     work: StepJob = NO_JOB
     hold: HoldFacts | None = None
     """None if there is no Lease."""
@@ -259,7 +259,7 @@ class RestoreFacts:
     unsettled: Verdict | None = None
     """Why it is not known yet what was committed up to the recovery target."""
     busy_heard: datetime | None = None
-    """When `busy` last reported progress, or else when it started. Without `busy`, when the last backup ended."""
+    """When a Backup of the target last started, reported progress or ended."""
     missing_database: Verdict | None = None
     """Set if the checked backup lacks the selected database."""
     other_version: Verdict | None = None

@@ -23,8 +23,17 @@ from datetime import timedelta
 
 from matriarch.decide.backup.plan import START_WITHIN
 from matriarch.decide.jobs import Phase, check_dependency
+from matriarch.decide.operations.holder import (
+    BACKUP,
+    HIBERNATION,
+    MIGRATION,
+    RESTORE,
+    Operation,
+    find_holder,
+    waiting_for,
+)
 from matriarch.decide.restore import application, in_place, live
-from matriarch.decide.restore.facts import BUSY, STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState
+from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
     complete,
@@ -102,7 +111,7 @@ def _check(facts: RestoreFacts) -> RestorePlan:
     since = facts.created
     # Count from the backup's last progress, so that a failover that interrupts or ends a long backup does not fail the
     # Restore either.
-    if verdict.reason in (BUSY, "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
+    if verdict.reason in ("BackupInProgress", "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
     if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
         return failed(facts, Step.CHECK, verdict.reason, verdict.message)
@@ -175,7 +184,7 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
                 "MissingCluster", f"There is no DatabaseCluster {facts.target_name}: omit inPlace to create one."
             )
         if not facts.target.ready and not facts.skip_safety:
-            return wait(
+            return _queued(facts) or wait(
                 "ClusterNotReady",
                 f"DatabaseCluster {facts.target_name} must accept writes before the restore can start.",
             )
@@ -183,13 +192,18 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
             return verdict
         if not facts.skip_safety and (verdict := application.check_agent_versions(facts)) is not None:
             return verdict
-        if facts.busy is not None:
-            return wait(
-                BUSY,
-                f"Waiting for Backup {facts.busy} of this cluster for as long as it makes progress; later "
-                "Backups wait for this Restore. To start immediately, delete that Backup.",
-            )
+        return _queued(facts)
     return None
+
+
+def _queued(facts: RestoreFacts) -> Verdict | None:
+    is_down = facts.target is not None and not facts.target.ready
+    rescues = frozenset({MIGRATION, HIBERNATION} if is_down and facts.skip_safety else ())
+    holder = find_holder(Operation(RESTORE, facts.name, facts.created, rescues, facts.parent), facts.operations)
+    if holder is not None and holder.kind is BACKUP:
+        detail = "The Restore waits for as long as it makes progress. To start immediately, delete that Backup."
+        return waiting_for(holder, "BackupInProgress", detail)
+    return waiting_for(holder, "ClusterNotReady") if holder is not None else None
 
 
 def _verify(facts: RestoreFacts) -> RestorePlan:

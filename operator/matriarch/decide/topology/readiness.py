@@ -35,7 +35,7 @@ class TopologyFacts:
 
 def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]:
     """Return the verdict, and all conditions that this reconciler owns."""
-    if facts.hibernate:
+    if facts.hibernate and all(member.verdict.reason != "HibernationPending" for member in facts.members):
         stopped = all(member.verdict.reason == "Hibernated" for member in facts.members)
         verdict = (
             Verdict(Readiness.READY, "Hibernated", "All members are stopped, and their data is kept.")

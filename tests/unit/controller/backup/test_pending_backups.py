@@ -77,7 +77,9 @@ async def test_a_pod_that_never_starts_ends_the_backup_and_others_go_on(
 async def test_backups_that_follow_each_other_do_not_hold_up_a_restore_for_ever(phase: str, reason: str) -> None:
     waits = {"type": "Ready", "status": "False", "reason": "BackupInProgress", "message": "Waits for Backup first."}
     spec = {"source": {"backup": {"name": "b1"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
-    restore = make("Restore", "back", spec, {"phase": phase, "conditions": [waits]})
+    restore = make(
+        "Restore", "back", spec, {"phase": phase, "conditions": [waits, {"type": "Waiting", "status": "True"}]}
+    )
     namespace = Namespace(cluster(encryption=PLAIN), backup(1), queued(), restore, CREDENTIALS)
     await reconcile_cluster_backups(KEY, namespace.env())
     assert ready(namespace.found["Backup", "second"])["reason"] == reason

@@ -11,14 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.backup.health import HealthFacts, backup_health
-from matriarch.decide.backup.plan import BackupFacts, ClusterFacts, OtherBackup, plan_backup, refused
+from matriarch.decide.backup.plan import BackupFacts, ClusterFacts, plan_backup, refused
 from matriarch.decide.jobs import MAX_JOBS, JobDependency, JobFacts, JobState, Phase, Result
+from matriarch.decide.operations.holder import BACKUP, RESTORE, Operation
 from matriarch.decide.verdict import Readiness, Verdict
 
 NOW = datetime(2026, 3, 1, 2, tzinfo=UTC)
 MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
 FILE = "backup-2026-03-01T02:00:00.000Z-abc123.sql.gz.enc"
-CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None, restoring=None, safety_backup=None)
+CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None)
 NO_STORE = Verdict(Readiness.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
 SECRET = JobDependency(
     kind="Secret",
@@ -45,7 +46,7 @@ def facts(**given: Any) -> BackupFacts:
         "job_seen": False,
         "cluster": CLUSTER,
         "needs": (SECRET,),
-        "others": (),
+        "holder": None,
         "job": None,
         "result": None,
     }
@@ -54,10 +55,6 @@ def facts(**given: Any) -> BackupFacts:
 
 def running(**given: Any) -> BackupFacts:
     return facts(**{"phase": Phase.RUNNING, "backup_id": FILE, "jobs_made": 1, "job_seen": True, **given})
-
-
-def other(name: str, **given: Any) -> OtherBackup:
-    return OtherBackup(**{"name": name, "created": NOW, "started": False, "obstructed": False, **given})
 
 
 def job(state: JobState = JobState.ACTIVE, **given: Any) -> JobFacts:
@@ -101,7 +98,7 @@ def test_the_name_is_written_down_before_a_job_is_made() -> None:
             {"cluster": replace(CLUSTER, ready_instances=0)}, "ClusterNotReady", "No instance", id="no instance"
         ),
         pytest.param(
-            {"cluster": replace(CLUSTER, restoring="r1", safety_backup="other")},
+            {"holder": Operation(RESTORE, "r1")},
             "RestoreInProgress",
             "Restore r1",
             id="restore in place",
@@ -144,35 +141,9 @@ def test_a_job_whose_cluster_is_gone_is_not_kept_for_another_try() -> None:
     assert plan_backup(running(cluster=None, job=job(), result=Result(ok=True))).phase is Phase.COMPLETE
 
 
-def test_the_safety_backup_of_a_restore_runs_during_the_restore() -> None:
-    assert plan_backup(facts(cluster=replace(CLUSTER, restoring="r1", safety_backup="by-hand"))).begin
-
-
-@pytest.mark.parametrize(
-    ("others", "waits_for"),
-    [
-        pytest.param((), None, id="alone"),
-        pytest.param((other("a", started=True),), "a", id="one at work"),
-        pytest.param((other("z", created=NOW - MINUTE),), "z", id="an earlier one"),
-        pytest.param((other("z", created=NOW + MINUTE),), None, id="a later one"),
-        pytest.param((other("a"),), "a", id="the same second: by name"),
-        pytest.param((other("z"),), None, id="the same second, after it"),
-        pytest.param(
-            (other("a", created=NOW - MINUTE, obstructed=True),), None, id="an earlier one that lacks something"
-        ),
-        pytest.param((other("a", created=NOW + MINUTE, started=True),), "a", id="a later one that is at work"),
-    ],
-)
-def test_one_at_a_time_in_order_of_creation(others: tuple[OtherBackup, ...], waits_for: str | None) -> None:
-    plan = plan_backup(facts(others=others))
-    assert plan.begin == (waits_for is None)
-    if waits_for:
-        assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "Queued")
-        assert waits_for in plan.verdict.message
-
-
 def test_waiting_in_the_queue_ends() -> None:
-    plan = plan_backup(facts(others=(other("a", started=True),), created=NOW - 25 * HOUR))
+    assert plan_backup(facts(holder=Operation(BACKUP, "a"))).verdict.reason == "Queued"
+    plan = plan_backup(facts(holder=Operation(BACKUP, "a"), created=NOW - 25 * HOUR))
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NeverStarted")
 
 
@@ -189,8 +160,8 @@ def test_what_is_found_missing_after_a_long_queue_is_still_waited_for() -> None:
 WAYS: list[dict[str, Any]] = [
     {"needs": (replace(SECRET, found=None),)},
     {"cluster": replace(CLUSTER, ready_instances=0)},
-    {"cluster": replace(CLUSTER, restoring="r1", safety_backup="other")},
-    {"others": (other("a", started=True),)},
+    {"holder": Operation(RESTORE, "r1")},
+    {"holder": Operation(BACKUP, "a")},
 ]
 
 

@@ -10,6 +10,7 @@ from matriarch.decide.cluster import hibernation
 from matriarch.decide.cluster.actions import CreatePod, DeletePod
 from matriarch.decide.cluster.facts import Agent, Stream
 from matriarch.decide.cluster.plan import decide
+from matriarch.decide.operations.holder import BACKUP, Operation
 from tests.unit.support.cluster_world import World, ready
 
 
@@ -81,12 +82,13 @@ def test_waking_halfway_brings_back_the_replicas() -> None:
     assert w.settle().verdict.reason == "AllInstancesReady"
 
 
-@pytest.mark.parametrize("work", [{"active_job": "Job orders-backup-1"}, {"closed_for": "Restore undo"}])
+@pytest.mark.parametrize("work", [{"operations": (Operation(BACKUP, "last"),)}, {"closed_for": "Restore undo"}])
 def test_running_work_finishes_first(work: dict) -> None:
     w = hibernating()
     plan = decide(replace(w.facts(), **work), w.now)
     assert (plan.actions, plan.memory.hibernation) == ((), None)
     assert plan.verdict.reason in ("HibernationPending", "Restoring")
+    assert plan.verdict.queued
 
 
 def test_a_pod_that_keeps_a_deleted_pvc_alive_is_not_stopped() -> None:

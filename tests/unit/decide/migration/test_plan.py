@@ -11,6 +11,7 @@ from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
 from matriarch.decide.migration.facts import Action, ChildFacts, MigrationFacts, Step
 from matriarch.decide.migration.plan import holds_application, plan_migration
+from matriarch.decide.operations.holder import MIGRATION, Operation
 from matriarch.decide.restore.facts import Workload
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -188,7 +189,7 @@ def test_after_a_restore_by_hand_nothing_is_deployed_until_a_retry():
 def test_nothing_starts_beside_an_obstacle_or_another_run():
     model = Model.of(obstacle=Verdict(Readiness.STALLED, "NoStore", ""))
     assert model.finish() == "NoStore"
-    model.change(obstacle=None, earlier_run="other")
+    model.change(obstacle=None, operations=(Operation(MIGRATION, "other"),))
     assert [model.step().verdict.reason for _ in range(3)] == ["Checking", "AnotherMigration", "AnotherMigration"]
     assert model.log == []
 

@@ -9,6 +9,7 @@ from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
 from matriarch.decide.migration.facts import Action, ChildFacts, Failure, MigrationFacts, Run, Step
 from matriarch.decide.migration.plan import plan_migration
+from matriarch.decide.operations.holder import BACKUP, ROLLOUT, Operation
 from matriarch.decide.restore.facts import Workload
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
@@ -108,3 +109,22 @@ def test_an_interrupted_deploy_succeeds_only_if_the_history_proves_it(restored, 
 
 def test_runs_are_numbered_so_that_their_jobs_get_new_names():
     assert (plan_migration(FACTS).run.number, decide(None, revision="b").run.number) == (1, 2)
+
+
+CHECKED = {"job": SUCCEEDED, "result": Result(ok=True), "pending": 1}
+
+
+@pytest.mark.parametrize(
+    ("step", "facts", "other", "reason"),
+    [
+        (Step.CHECK, {}, BACKUP, "Checking"),
+        (Step.CHECK, {}, ROLLOUT, "ClusterNotReady"),
+        (Step.CHECK, CHECKED, BACKUP, "BackupInProgress"),
+        (Step.CHECK, CHECKED | {"backs_up": False}, BACKUP, "StoppingApplication"),
+        (Step.CHECK, CHECKED | {"pending": 0}, ROLLOUT, "UpToDate"),
+        (Step.DEPLOY, {}, ROLLOUT, "ClusterNotReady"),
+        (Step.DEPLOY, {"job": ACTIVE}, ROLLOUT, "Deploying"),
+    ],
+)
+def test_a_run_waits_only_where_it_must(step, facts, other, reason):
+    assert decide(step, operations=(Operation(other, "other"),), **facts).verdict.reason == reason

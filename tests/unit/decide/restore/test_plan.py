@@ -9,6 +9,7 @@ import pytest
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobState, Phase, Result
+from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation
 from matriarch.decide.restore.facts import Mode, RestoreFacts, Step, StepState
 from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
 from matriarch.decide.verdict import Readiness, Verdict
@@ -80,7 +81,11 @@ def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts,
         pytest.param(facts(rival="other", rival_gives_way=True), "AnotherRestore", id="one with a mistyped source"),
         pytest.param(facts(Mode.IN_PLACE, target=None), "MissingCluster", id="no cluster"),
         pytest.param(facts(Mode.IN_PLACE, target=replace(TARGET, ready=False)), "ClusterNotReady", id="no primary"),
-        pytest.param(facts(Mode.IN_PLACE, busy="nightly-1"), "BackupInProgress", id="a backup is at work"),
+        pytest.param(
+            facts(Mode.IN_PLACE, operations=(Operation(BACKUP, "nightly-1"),)),
+            "BackupInProgress",
+            id="a backup is at work",
+        ),
         pytest.param(
             facts(Mode.REPLACE, target=replace(TARGET, ready=False)), "ClusterNotReady", id="physical, no primary"
         ),
@@ -99,13 +104,20 @@ def test_what_may_come_is_waited_for_but_not_for_ever(given: RestoreFacts, reaso
 
 
 def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
-    given = facts(Mode.IN_PLACE, created=NOW - 9 * HOUR, busy="nightly-1", busy_heard=NOW - 59 * MINUTE)
+    given = facts(
+        Mode.IN_PLACE,
+        created=NOW - 9 * HOUR,
+        operations=(Operation(BACKUP, "nightly-1"),),
+        busy_heard=NOW - 59 * MINUTE,
+    )
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "BackupInProgress")
     assert "for as long as it makes progress" in plan.verdict.message
     failover = replace(given, target=replace(TARGET, ready=False))
     assert plan_restore(failover).phase is Phase.PENDING, "it ends no wait of nine hours"
-    assert plan_restore(replace(failover, busy=None)).phase is Phase.PENDING, "nor does one that made the backup fail"
+    assert plan_restore(replace(failover, operations=())).phase is Phase.PENDING, (
+        "nor does one that made the backup fail"
+    )
     itself = replace(given, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
     assert plan_restore(itself).phase is Phase.PENDING, "it is the one that is wanted"
     assert plan_restore(replace(given, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
@@ -357,3 +369,9 @@ def test_what_is_over_is_never_decided_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
         with pytest.raises(ValueError, match="never repeated"):
             plan_restore(replace(facts(step=Step.RESTORE), phase=phase))
+
+
+@pytest.mark.parametrize(("ready", "phase"), [(True, Phase.PENDING), (False, Phase.RUNNING)])
+def test_the_restore_of_a_cluster_that_is_down_does_not_wait_for_a_deploy(ready: bool, phase: Phase) -> None:
+    given = facts(Mode.REPLACE, skip_safety=True, target=replace(TARGET, ready=ready))
+    assert plan_restore(replace(given, operations=(Operation(MIGRATION, "shop"),))).phase is phase

@@ -1,0 +1,22 @@
+"""Find the operation that a Backup has to wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from matriarch.controller.backup import job
+from matriarch.controller.backup.context import BackupContext, creation_time
+from matriarch.controller.bootstrap.state import awaited_restore
+from matriarch.decide.operations.holder import BACKUP, MIGRATION, RESTORE, Operation, find_holder
+from matriarch.kube.client import Object
+
+
+def holder_of(backup: Object, context: BackupContext, operations: Sequence[Operation]) -> Operation | None:
+    if context.cluster is not None and (initial := awaited_restore(context.cluster)):
+        return Operation(RESTORE, initial[0])  # even if it has failed, because the cluster is then empty
+    name, restore, parent = backup["metadata"]["name"], context.restoring, None
+    if restore is not None and restore["status"].get("safetyBackup") == name:
+        parent = RESTORE, restore["metadata"]["name"]
+    elif migration := (backup["metadata"].get("annotations") or {}).get(job.MIGRATION):
+        parent = MIGRATION, migration
+    return find_holder(Operation(BACKUP, name, creation_time(backup), parent=parent), operations)

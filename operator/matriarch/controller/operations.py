@@ -1,0 +1,71 @@
+"""Read a cluster's operations, and let only one of them start at a time.
+
+A reconciler that may start an operation reads the others and writes its own status inside `admission`. The reads are
+consistent and only the leader reconciles, so a lock in memory is enough for the next one to see that status.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from weakref import WeakValueDictionary
+
+from matriarch.api.cluster.topology import has_members
+from matriarch.controller.env import Env
+from matriarch.decide.online_import.holds import side_of
+from matriarch.decide.operations.holder import Operation
+from matriarch.decide.operations.resources import inherited, operations_of
+from matriarch.kube.client import Object
+from matriarch.kube.cluster_backups import backups_of
+from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.resources.members import PARENT_LABEL
+
+_locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
+
+
+@asynccontextmanager
+async def admission(
+    env: Env, namespace: str, *clusters: str, needed: bool = True
+) -> AsyncIterator[tuple[Operation, ...]]:
+    """Yield the operations of these clusters, and keep others from starting meanwhile. It must not be nested."""
+    parents = {name: await _parent(env, namespace, name) for name in clusters if needed}
+    async with AsyncExitStack() as stack:
+        for family in sorted({parent or name for name, parent in parents.items()}):
+            await stack.enter_async_context(_locks.setdefault((namespace, family), asyncio.Lock()))
+        found: tuple[Operation, ...] = ()
+        for name, parent in parents.items():
+            resources = [*await _with_instances(env, namespace, name), *await _working_on(env, namespace, name)]
+            found += operations_of(resources, env.now())
+            if parent is not None:
+                found += inherited(operations_of(await _working_on(env, namespace, parent), env.now()))
+        yield found
+
+
+async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) -> list[Object]:
+    """Return the resources of one kind that work on the cluster."""
+    try:
+        found = await env.kube.list(kind, namespace)
+    except (NotFound, Forbidden):  # the CRD and its permissions are not installed yet
+        return []
+    if kind == "Import":
+        return [each for each in found if side_of(each, cluster)]
+    return [each for each in found if each["spec"].get("target", each["spec"])["cluster"] == cluster]
+
+
+async def _working_on(env: Env, namespace: str, cluster: str) -> list[Object]:
+    others = (list_for_cluster(env, kind, namespace, cluster) for kind in ("Restore", "Migration", "Import"))
+    lists = await asyncio.gather(*others, backups_of(env.kube, namespace, cluster))
+    return [each for found in lists for each in found]
+
+
+async def _parent(env: Env, namespace: str, cluster: str) -> str | None:
+    found = await env.kube.get("DatabaseCluster", namespace, cluster)
+    return (found["metadata"].get("labels") or {}).get(PARENT_LABEL) if found is not None else None
+
+
+async def _with_instances(env: Env, namespace: str, cluster: str) -> list[Object]:
+    """Return the cluster itself, or its members."""
+    if (found := await env.kube.get("DatabaseCluster", namespace, cluster)) is None:
+        return []
+    return await env.kube.list("DatabaseCluster", namespace, {PARENT_LABEL: cluster}) if has_members(found) else [found]

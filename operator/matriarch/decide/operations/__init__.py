@@ -1,0 +1,1 @@
+"""Which operation holds a cluster, and which ones wait for it."""

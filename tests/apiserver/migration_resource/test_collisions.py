@@ -1,0 +1,113 @@
+"""Operations that meet on one cluster, with their reconcilers against a real API server."""
+
+import asyncio
+
+import pytest
+
+from matriarch.controller.backup.context import OF_CLUSTER
+from matriarch.controller.queue import Key
+from matriarch.controller.reconcile import RECONCILERS
+from tests.apiserver import sqlite_world
+from tests.apiserver.backup_world import backup_result, begun, condition
+from tests.apiserver.cluster_world import cluster_world
+from tests.apiserver.migration_resource.test_migrations import IMAGE, drive, result, start
+from tests.apiserver.topology.test_topology import WRITERS, engine, settle
+from tests.apiserver.topology.test_topology_backups import BUCKET, back_up, create
+
+__all__ = ["cluster_world", "engine"]
+
+
+def waits_for(resource):
+    return next((c["message"] for c in resource["status"]["conditions"] if c["type"] == "Waiting"), "")
+
+
+async def reconcile(world, kind, name):
+    await RECONCILERS[kind](Key(kind, world.namespace, name), world.env)
+
+
+@pytest.mark.core
+async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monkeypatch):
+    """Hibernation has found the cluster free, but has not written its status yet."""
+    await world.credentials()
+    await sqlite_world.create(world)
+    await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
+    delete, arrivals = world.kube.delete, []
+
+    async def delete_slowly(*args, **options):
+        await world.make("Backup", "late", {"cluster": "notes"})
+        arrivals.append(asyncio.create_task(reconcile(world, OF_CLUSTER, "notes")))
+        await asyncio.wait(arrivals, timeout=1)
+        return await delete(*args, **options)
+
+    monkeypatch.setattr(world.kube, "delete", delete_slowly)
+    await sqlite_world.reconcile(world)
+    await asyncio.gather(*arrivals)
+    assert "hibernation" in waits_for(await sqlite_world.get(world, "Backup", "late"))
+
+
+async def test_sqlite_hibernates_after_its_queued_backup(world):
+    await world.credentials()
+    await sqlite_world.create(world)
+    await world.make("Backup", "last", {"cluster": "notes"})
+    await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
+    assert "Backup last" in waits_for(await sqlite_world.reconcile(world))
+    backup = await world.look("Backup", "last")
+    assert condition(await sqlite_world.reconcile(world), "Ready") == ("False", "HibernationPending")
+    await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
+    await world.look("Backup", "last")
+    cluster = await sqlite_world.reconcile(world)
+    assert (condition(cluster, "Ready"), waits_for(cluster)) == (("False", "Hibernating"), "")
+
+
+async def test_a_backup_waits_for_a_migration_whose_own_backup_passes_it(world):
+    await start(world, applicationSelector={"matchLabels": {"app": "works"}})
+    await drive(world, "StoppingApplication")
+    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await drive(world, "Deploying")
+    assert "Migration shop" in waits_for(await world.look("Backup", "by-hand"))
+    await drive(world, "UpToDate", result(0))
+    assert (await world.look("Backup", "by-hand"))["status"]["phase"] == "Running"
+
+
+async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
+    await start(world, backup={"enabled": False})
+    backup, _ = await begun(world, "good")
+    report = backup_result(backup["status"]["backupName"], task="verify")
+    await drive(world, "Deploying")
+    await world.look("Migration", "shop")
+    spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
+    await world.make("Restore", "back", spec)
+    assert "Migration shop" in waits_for(await world.look("Restore", "back"))
+
+    world.env.ahead[0] += 301
+    assert (await world.look("Restore", "back"))["status"]["step"] == "verify"
+    assert condition(await world.look("Migration", "shop"), "Ready") == ("False", "Deploying")
+    (job,) = await world.jobs("verify")
+    await world.finish(job, report)
+    await world.look("Restore", "back")
+    await reconcile(world, "Migration", "shop")
+    assert condition(await world.look("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")
+    assert not [job for job in await world.jobs() if "deploy" in job["metadata"]["name"]]
+
+
+async def test_a_parents_deploy_holds_its_backups_and_the_hibernation_of_its_members(cluster_world, engine):
+    w = cluster_world
+    await w.create(replication=WRITERS, backup=BUCKET)
+    await settle(w)
+    await create(w, "Migration", "shop", IMAGE)
+    now = f"{w.env.now():%Y-%m-%dT%H:%M:%SZ}"
+    run = {"number": 1, "revision": "a", "step": "Backup", "startedAt": now, "stepStartedAt": now}
+    await w.kube.patch("Migration", w.namespace, "shop", {"status": {"run": run}}, subresource="status")
+    assert "Migration shop" in waits_for({"status": await back_up(w, "first")})
+    metadata = {"name": "own", "namespace": w.namespace, "annotations": {"matriarch.dev/migration": "shop"}}
+    await w.kube.create({"kind": "Backup", "metadata": metadata, "spec": {"cluster": "orders"}})
+    await reconcile(w, OF_CLUSTER, "orders")
+    assert [await w.get("Backup", name) is not None for name in ("first-w1", "own-w1")] == [False, True]
+
+    await w.change(hibernate=True)
+    await w.reconcile()
+    await w.kube.patch(
+        "DatabaseCluster", w.namespace, "orders-w1", {"status": {"systemIdentifier": None}}, subresource="status"
+    )
+    await reconcile(w, "DatabaseCluster", "orders-w1")
+    assert "Migration shop" in waits_for(await w.get("DatabaseCluster", "orders-w1"))
