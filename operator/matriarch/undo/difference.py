@@ -114,7 +114,9 @@ async def write_difference(
     leaves, warnings = await _classify(snapshots, footprint, skip_tables)
     if invisible := [name for (name,) in await after.fetch(_INVISIBLE)]:
         warnings.append(f"The WAL omits unlogged and foreign tables, so any changes to {_some(invisible)} remain.")
-    await after.execute(f"{_SETUP}; COPY links (file, old, new) FROM {literal(str(footprint.links))}")
+    await after.execute(_SETUP)
+    # Files pass through this process, because the server may run as another user.
+    await after.copy_to_table("links", columns=["file", "old", "new"], source=footprint.links)
     # An open transaction notices new catalog entries, such as that function, only when it takes a new lock.
     await snapshots.before.execute("LOCK pg_roles IN ACCESS SHARE MODE")
     tables, rows = [], 0
@@ -221,15 +223,12 @@ async def _write_rows(snapshots: Snapshots, table: TableDifference, xid: int, fi
         )
         return f"SELECT * FROM matriarch_undo_reader.versions({literal(query)})"
 
-    after, file = snapshots.after, literal(str(table.file))
+    after = snapshots.after
     old, new = versions("t.xmax <> 0"), versions(f"age(t.xmin) <= age('{xid}'::xid)")
-    await snapshots.before.execute(f"COPY ({old}) TO {file} (FORMAT binary)")
-    await after.execute(f"""
-        CREATE TEMP TABLE after AS {new};
-        CREATE TEMP TABLE before (LIKE after);
-        COPY before FROM {file} (FORMAT binary);
-        {_SUCCESSORS.format(files=", ".join(f"{leaf.file_number}::oid" for leaf in table.leaves))}
-    """)
-    status = await after.execute(f"COPY ({_PAIRS.format(first_id=first_id)}) TO {file}")
+    await snapshots.before.copy_from_query(old, output=table.file, format="binary")
+    await after.execute(f"CREATE TEMP TABLE after AS {new}; CREATE TEMP TABLE before (LIKE after)")
+    await after.copy_to_table("before", source=table.file, format="binary")
+    await after.execute(_SUCCESSORS.format(files=", ".join(f"{leaf.file_number}::oid" for leaf in table.leaves)))
+    status = await after.copy_from_query(_PAIRS.format(first_id=first_id), output=table.file)
     await after.execute("DROP TABLE before, after, successors")
     return int(status.split()[-1])
