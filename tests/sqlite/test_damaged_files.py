@@ -114,3 +114,11 @@ def test_a_file_truncated_to_nothing_does_not_displace_the_last_good_backup(proj
     project.database.write_bytes(b"")
     project.run("backup", "--url", "file:dev.db")
     assert project.json("expire", "--keep-count", "1")["deleted"] == []
+
+
+def test_the_move_accepts_an_intact_table_with_a_stale_index(project):
+    create(project.database, f"{NOTE}; CREATE INDEX i ON note (body) WHERE id > 5")
+    widen_index = "UPDATE sqlite_master SET sql = 'CREATE INDEX i ON note (body)' WHERE name = 'i'"
+    execute(project.database, f"PRAGMA writable_schema = ON; {widen_index}")
+    check_for_move(project.database)
+    assert not inspect(Reader(project.database, 60), "integrity").healthy

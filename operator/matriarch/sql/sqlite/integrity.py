@@ -2,7 +2,7 @@
 
 `quick_check` reads every page, and `integrity_check` also compares each index with its table. SQLite compiles neither
 while a function or collation is missing. Placeholders then stand in, and only the results that do not depend on them
-count: the structure of the pages, and the number of entries in each index.
+count: the structure of the pages.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from matriarch.sql.sqlite.database import damaged
 
 _MAX_FAULTS = 20
 _UNKNOWN_FUNCTION = re.compile(r"unknown function: (.+)\(\)$")
-_STRUCTURAL = ("*** in database", "wrong # of entries")  # SQLite reports these before any fault in a value.
+_STRUCTURAL = "*** in database"  # SQLite reports damaged pages first, before any fault in a value or an index.
 
 
 @dataclass(frozen=True, slots=True)
