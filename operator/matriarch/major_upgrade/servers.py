@@ -16,6 +16,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import ORIGINS
+from matriarch.postgres.session_settings import as_options
 from matriarch.postgres.version import MajorVersion
 from matriarch.sql.server import Server, restore_parameters
 
@@ -78,8 +79,7 @@ class PrivateServer:
     @property
     def client_options(self) -> str:
         """The PGOPTIONS that override a database's own settings, such as its default role and timeouts."""
-        parameters = restore_parameters(self.version.number * 10_000)
-        return " ".join(f"-c {name}={value}" for name, value in parameters.items())
+        return as_options(restore_parameters(self.version.number * 10_000))
 
     async def control(self) -> ControlData:
         return parse_controldata(await run_program(self.program("pg_controldata"), "-D", self.data))

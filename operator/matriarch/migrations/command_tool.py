@@ -16,8 +16,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qs, unquote, urlsplit
 
-import asyncpg
-
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.migration_paths import EXCHANGE_FOLDER, TOOL_LOGIN_FOLDER
@@ -28,10 +26,12 @@ from matriarch.migrations.drivers.base import LOCK_MODES, Lock, Table
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal, RehearsedMigration
 from matriarch.migrations.runner import Failure
+from matriarch.postgres.session_settings import as_options
 from matriarch.postgres.sql import quote
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from matriarch.sql.row_security import filtered_tables
 from matriarch.sql.server import Server
+from matriarch.sql.sessions import connect
 
 POLL_INTERVAL = 0.05
 """Seconds between checks for the exit code, and between samples of the locks. A shorter lock can be missed."""
@@ -66,7 +66,7 @@ def environment(url: str, options: MigrationOptions) -> dict[str, str]:
     settings = f"-c lock_timeout={options.lock_timeout}s -c statement_timeout={options.statement_timeout}s"
     settings += " -c row_security=off"  # also for a tool that logs in with credentials of its own
     if options.schema is not None:
-        settings += " -c search_path=" + quote(options.schema).replace("\\", "\\\\").replace(" ", "\\ ")
+        settings += " " + as_options({"search_path": quote(options.schema)})
     return {
         "DATABASE_URL": url.partition("?")[0],  # Drivers disagree on parameters.
         "PGHOST": parts.hostname or "",
@@ -155,7 +155,7 @@ async def _sample_locks(url: str, tables: tuple[Table, ...], seen: set[Lock]) ->
     if is_sqlite_url(url):
         return
     labels = {table.id: table.label for table in tables}
-    connection = await asyncpg.connect(url, timeout=10, command_timeout=10)
+    connection = await connect({}, dsn=url, timeout=10, command_timeout=10)
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(connection.terminate)
         while True:

@@ -6,9 +6,7 @@ reach any instance, so sessions that share a snapshot are pinned to the address 
 
 from __future__ import annotations
 
-import asyncio
 import os
-import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -23,7 +21,18 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.server_spec import Prefer, ServerSpec
+from matriarch.postgres.session_settings import (
+    KEEPALIVES,
+    NO_TIMEOUTS,
+    RESTRICTED_KINDS,
+    TEXT_INPUT,
+    TEXT_OUTPUT,
+    as_options,
+    supported,
+)
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import DRIVER_ERRORS, SharedBackendError, connect
+from matriarch.sql.sessions import Session as Session  # noqa: PLC0414 - exported
 from matriarch.sql.url import parse_url
 
 Role = Literal["primary", "standby"]
@@ -41,43 +50,29 @@ _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "use
               "sslcert": "PGSSLCERT", "sslkey": "PGSSLKEY", "sslrootcert": "PGSSLROOTCERT",
               "target_session_attrs": "PGTARGETSESSIONATTRS"}  # fmt: skip
 
-TCP_USER_TIMEOUT = "0"
-"""The `tcp_user_timeout` of sessions that read rows: 0 selects the system default.
+DUMP_SETTINGS = {
+    **TEXT_OUTPUT,
+    **supported(NO_TIMEOUTS),  # pg_dump disables them itself, but only after its first statements.
+    # No rows are read while the store is unavailable, and the operator's clusters close a connection that accepts no
+    # data for a minute. With the system's default, one whose client has vanished is closed after about 15 minutes.
+    "tcp_user_timeout": "0",
+}
+"""The settings of all sessions that read rows, including pg_dump's."""
 
-No rows are read while the store is unavailable, and the operator's clusters close a connection that accepts no data for
-a minute. With this value, a connection whose client has vanished is closed after about 15 minutes.
-"""
-
-# The text form of a value must be the same in every session. See logical/fingerprint.py.
 _SESSION = {
     "search_path": "",
-    "DateStyle": "ISO, YMD",
-    "IntervalStyle": "postgres",
-    "TimeZone": "UTC",
-    "extra_float_digits": "3",
-    "bytea_output": "hex",
-    "lc_monetary": "C",
+    **DUMP_SETTINGS,
+    **KEEPALIVES,
     "row_security": "off",
-    "statement_timeout": "0",
-    "idle_in_transaction_session_timeout": "0",
     "lock_timeout": "60000",
     "default_transaction_isolation": "read committed",  # A standby rejects `serializable`.
     "jit": "off",  # Compiling the catalog queries takes 0.2 s, while running them takes 3 ms.
-    # Keepalives make the server release the snapshot and locks of a Job that has vanished.
-    "tcp_keepalives_idle": "30",
-    "tcp_keepalives_interval": "10",
-    "tcp_keepalives_count": "3",
-    "tcp_user_timeout": TCP_USER_TIMEOUT,
 }
-
-_LIMITS = ("statement_timeout", "idle_in_transaction_session_timeout", "lock_timeout")
-
 # An owner could replace a table that we read by name with a view, whose functions would run as our role, or with a
 # foreign table, which would connect as our role. Like pg_dump, forbid both if the server supports the setting.
-_NO_VIEWS = """
-    SELECT pg_catalog.set_config(name, 'view, foreign-table', false) FROM pg_catalog.pg_settings
-    WHERE name = 'restrict_nonsystem_relation_kind'
-"""
+_AFTER_LOGIN = {**NO_TIMEOUTS, **TEXT_INPUT, RESTRICTED_KINDS: "view, foreign-table"}
+# libpq sends the last two as start-up parameters, which would override `options`.
+_IGNORED_VARIABLES = ("PGOPTIONS", "PGAPPNAME", "PGDATABASE", "PGTZ", "PGDATESTYLE")
 
 
 def restore_parameters(version_number: int) -> dict[str, str]:
@@ -91,35 +86,16 @@ def restore_parameters(version_number: int) -> dict[str, str]:
         "default_transaction_read_only": "off",
         "role": "none",
         # These also apply to subprocesses such as pg_amcheck, which does not set them itself.
-        **{name: _SESSION[name] for name in _LIMITS},
+        **NO_TIMEOUTS,
+        "lock_timeout": _SESSION["lock_timeout"],
+        "event_triggers": "off",
         "log_statement": "none",
         "log_min_duration_statement": "-1",
         "log_min_error_statement": "panic",
         "log_error_verbosity": "terse",  # Omit the row that violates a constraint.
         "pg_stat_statements.track": "none",
     }
-    if version_number >= 140000:
-        parameters["idle_session_timeout"] = "0"
-    if version_number >= 170000:
-        parameters |= {"event_triggers": "off", "transaction_timeout": "0"}
-    return parameters
-
-
-_IDLE: int = getattr(socket, "TCP_KEEPIDLE", None) or socket.TCP_KEEPALIVE  # type: ignore[attr-defined]  # on macOS
-
-
-class Session(asyncpg.Connection):
-    """A connection that detects a dead peer with TCP keepalives. It has no timeout, because a query may take hours."""
-
-    def __init__(self, protocol: Any, transport: asyncio.Transport, *args: Any, **more: Any) -> None:
-        super().__init__(protocol, transport, *args, **more)
-        self.transport = transport
-        sock = transport.get_extra_info("socket")
-        if sock is not None and sock.family != socket.AF_UNIX:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            sock.setsockopt(socket.IPPROTO_TCP, _IDLE, 30)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 10)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+    return supported(parameters, version_number // 10000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +105,7 @@ class Server:
     settings: Mapping[str, str]
     password: str | None = field(default=None, repr=False)
     pin: bool = False  # Whether the address that the server reports is reachable from this process.
-    # PostgreSQL parameters for every session and subprocess. Values must not contain spaces.
+    # PostgreSQL parameters for every session and subprocess.
     parameters: Mapping[str, str] = field(default_factory=dict)
     schema: str | None = None  # Prisma's `?schema=`. It does not change the search path or narrow a backup.
     session_options: str = ""  # The `?options=` of a Prisma URL, which apply to asyncpg's sessions too.
@@ -176,53 +152,40 @@ class Server:
         """
         options = {"options": self.session_options} if self.session_options else {}
         settings = {**options, **_SESSION, **self.parameters, "application_name": name}
-        return await self._connect(database or self.database, settings, first_statement=_NO_VIEWS)
+        later = {name: value for name, value in _AFTER_LOGIN.items() if name not in settings}
+        return await self._connect(database or self.database, settings, after_login=later)
 
-    async def connect_as_application(self, database: str, *, name: str, schema: str | None) -> Session:
+    async def connect_as_application(
+        self, database: str, *, name: str, schema: str | None, allow_shared: bool = False
+    ) -> Session:
         """Open a session with the URL's own options and `schema` as its search path. Raises as `connect` does."""
         settings = {"application_name": name}
         if "options" in self.settings:
             settings["options"] = self.settings["options"]
         if schema:
             settings["search_path"] = quote(schema)
-        return await self._connect(database, settings)
+        return await self._connect(database, settings, allow_shared=allow_shared)
 
-    async def _connect(self, database: str | None, settings: dict[str, str], *, first_statement: str = "") -> Session:
+    async def _connect(self, database: str | None, settings: dict[str, str], **more: Any) -> Session:
         shared = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}
         if ":" in shared.get("host", ""):
             shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
         timeout = self.settings.get("connect_timeout", "")
-        tls: dict[str, Any] = {}
         try:
             if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not support hostaddr.
                 host = f"[{address}]" if ":" in address else address
                 shared = {k: v for k, v in shared.items() if not k.startswith("ssl")} | {"host": host}
-                tls = {"ssl": _named(self.settings)}
-            session = await asyncpg.connect(
-                f"postgresql:///?{urlencode(shared)}",
-                **tls,
+                more["ssl"] = _named(self.settings)
+            return await connect(
+                settings,
+                dsn=f"postgresql:///?{urlencode(shared)}",
                 database=database or "postgres",
                 password=self.password,
                 timeout=max(CONNECT_TIMEOUT, int(timeout) if timeout.isdecimal() else 0),
-                command_timeout=None,
                 statement_cache_size=0,
-                connection_class=Session,
-                server_settings=settings,
+                **more,
             )
-            try:
-                if first_statement:
-                    await session.execute(first_statement)
-            except BaseException:  # Includes cancellation.
-                session.terminate()
-                raise
-            return session
-        except (
-            OSError,
-            asyncpg.PostgresError,
-            asyncpg.InterfaceError,
-            asyncpg.InternalClientError,
-            ValueError,
-        ) as error:
+        except (*DRIVER_ERRORS, ValueError) as error:
             raise explain_connect(error, self.address, database) from error
 
     @asynccontextmanager
@@ -243,22 +206,22 @@ class Server:
             "dbname": database,
             "application_name": name,
         }
-        if added := f"{self._options} {options}".strip():
+        if added := f"{as_options(self.parameters)} {options}".strip():
             conninfo["options"] = f"{self.settings.get('options', '')} {added}".strip()
         return render_conninfo(conninfo), self._environment()
 
     def environment(self, *, name: str = "matriarch") -> dict[str, str]:
         """Return the connection settings as environment variables, for a tool that accepts no conninfo."""
         settings = {_VARIABLES[k]: v for k, v in self.settings.items() if k in _VARIABLES}
-        own = {"PGAPPNAME": name, "PGCONNECT_TIMEOUT": str(int(CONNECT_TIMEOUT)), "PGOPTIONS": self._options}
+        own = {
+            "PGAPPNAME": name,
+            "PGCONNECT_TIMEOUT": str(int(CONNECT_TIMEOUT)),
+            "PGOPTIONS": as_options(self.parameters),
+        }
         return self._environment() | settings | own
 
-    @property
-    def _options(self) -> str:
-        return " ".join(f"-c {name}={value}" for name, value in self.parameters.items())
-
     def _environment(self) -> dict[str, str]:
-        environment = {k: v for k, v in os.environ.items() if k not in ("PGOPTIONS", "PGAPPNAME", "PGDATABASE")}
+        environment = {k: v for k, v in os.environ.items() if k not in _IGNORED_VARIABLES}
         environment["LC_ALL"] = "C"  # The tools' messages are parsed, so they must not be translated.
         if self.password is not None:
             environment["PGPASSWORD"] = self.password
@@ -296,7 +259,7 @@ class NoDatabase(Refused):
 
 def explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
     text = safe_error_text(error)
-    if "unsupported startup parameter" in text:
+    if "unsupported startup parameter" in text or isinstance(error, SharedBackendError):
         return Refused(
             f"{where} is a connection pooler ({text}). This command needs its own session: use the server's direct "
             "URL, which projects often keep in DIRECT_URL.",

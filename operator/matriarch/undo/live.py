@@ -14,6 +14,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_start
+from matriarch.postgres.session_settings import set_sql
 from matriarch.postgres.timeline import Switch, history_file, parse_history
 from matriarch.sql.server import Server, Session, read_server_facts, restore_parameters
 
@@ -28,10 +29,7 @@ CONNECTION_ERRORS = (
 )
 _SETTINGS = {
     "search_path": SEARCH_PATH,
-    "xmloption": "content",
-    "array_nulls": "on",
     "quote_all_identifiers": "off",
-    "standard_conforming_strings": "on",
     "restrict_nonsystem_relation_kind": "foreign-table",  # A check may read a view. It does not run as the superuser.
     "work_mem": "16MB",
     "max_parallel_workers_per_gather": "0",
@@ -65,7 +63,7 @@ async def superuser_session(server: Server, database: str | None = None) -> Asyn
         settings = restore_parameters(major * 10000) | _SETTINGS
         if await session.fetchval("SHOW synchronous_commit") in ("off", "local"):
             settings["synchronous_commit"] = "on"
-        await session.execute("; ".join(f"SELECT set_config('{k}', '{v}', false)" for k, v in settings.items()))
+        await session.execute(set_sql(settings))
         yield session
 
 

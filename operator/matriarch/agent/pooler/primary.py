@@ -15,6 +15,7 @@ import asyncpg
 
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.pgbouncer import LOOKUP_DATABASE, POOLER_ROLE
+from matriarch.sql.sessions import connect
 
 _IDENTITY_QUERY = """
 SELECT current_setting('cluster_name') AS instance, pg_postmaster_start_time()::text AS started,
@@ -61,14 +62,15 @@ async def connect_to_primary(host: str, tls: Path, seconds: float, *, port: int 
     connection = None
     try:
         async with asyncio.timeout(seconds):
-            connection = await asyncpg.connect(
+            connection = await connect(
+                {"application_name": "matriarch_pooler", "idle_session_timeout": "0"},
+                direct=True,
                 host=host,
                 port=port,
                 user=POOLER_ROLE,
                 database=LOOKUP_DATABASE,
                 ssl=_context(tls),
                 statement_cache_size=0,
-                server_settings={"application_name": "matriarch_pooler", "idle_session_timeout": "0"},
             )
             row = await connection.fetchrow(_IDENTITY_QUERY)
         assert row is not None

@@ -21,6 +21,7 @@ from matriarch.postgres.config.pgbouncer import RELAY_PORT, SET_READ_ONLY, rende
 from matriarch.postgres.import_route import Route
 from matriarch.postgres.sql import quote
 from matriarch.sql.remote_url import PUBLIC_CAS, Remote, parse_remote
+from matriarch.sql.sessions import connect
 
 START_TIMEOUT = 10.0  # seconds
 LOGIN_TIMEOUT = 5.0
@@ -68,8 +69,9 @@ class Relay:
         remote, (user, password) = self._remote, self._logins[client]
         tls = {"sslmode": remote.sslmode} | ({"sslrootcert": self._ca_file} if remote.verifies else {})
         try:
-            session = await asyncpg.connect(
-                f"postgresql://?{urlencode(tls)}",
+            session = await connect(
+                {},
+                dsn=f"postgresql://?{urlencode(tls)}",
                 host=remote.host,
                 port=remote.port,
                 user=user,

@@ -10,8 +10,8 @@ from matriarch.common.errors import MatriarchError
 from matriarch.insights.postgresql.reader import open_reader
 from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.insights.security.sqlite import audit_sqlite
-from matriarch.migrations.drivers.pooler import shares_state
 from matriarch.reports.audit import Audit
+from matriarch.sql.pooler import shares_state
 
 
 async def audit_url(url: str) -> Audit:

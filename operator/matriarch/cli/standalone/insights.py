@@ -69,4 +69,4 @@ def postgresql_server(url: str) -> Server:
 
 async def _connect(target: postgresql.Server, database: str) -> asyncpg.Connection[Any]:
     schema = None if target.schema == "public" else target.schema  # PgBouncer refuses a search path
-    return await target.connect_as_application(database, name="matriarch insights", schema=schema)
+    return await target.connect_as_application(database, name="matriarch insights", schema=schema, allow_shared=True)

@@ -23,7 +23,6 @@ from matriarch.migrations.drivers.base import (
     Timeouts,
     poll_lock,
 )
-from matriarch.migrations.drivers.pooler import shares_backend
 from matriarch.migrations.guards.cascades import CascadeWatch
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.guards.postgresql import DeployState, StepGuard, tables_with_rows
@@ -33,7 +32,9 @@ from matriarch.migrations.source import Engine
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import CONCURRENT, Step
 from matriarch.postgres.managed_objects import AUDIT_OWNER
+from matriarch.postgres.session_settings import KEEPALIVES, set_sql
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.pooler import shares_backend
 from matriarch.sql.server import (
     NoDatabase,
     Server,
@@ -131,7 +132,7 @@ async def open_postgresql(url: str, *, create: bool) -> AsyncIterator[PostgresDa
         session = await _connect(server, name)
     try:
         with _translate_errors():
-            is_pooled = await shares_backend(session, lambda: _connect(server, name))
+            is_pooled = session.is_shared or await shares_backend(session, lambda: _connect(server, name))
             if session.is_closed():  # by a pooler in statement mode
                 session = await _connect(server, name)
             if await session.execute("SELECT WHERE pg_is_in_recovery()") != "SELECT 0":
@@ -173,7 +174,9 @@ async def _create_database(server: Server, name: str) -> None:
 
 
 async def _connect(server: Server, database: str) -> Session:
-    return await server.connect_as_application(database, name="matriarch migrate", schema=server.schema)
+    return await server.connect_as_application(
+        database, name="matriarch migrate", schema=server.schema, allow_shared=True
+    )
 
 
 class PostgresDatabase:
@@ -206,26 +209,23 @@ class PostgresDatabase:
     async def _configure(self, timeouts: Timeouts) -> None:
         settings = {
             "row_security": "off",  # Fail instead of skipping rows.
-            "lock_timeout": round(timeouts.lock * 1000),
-            "statement_timeout": round(timeouts.statement * 1000),
-            # The server must release the locks of a client whose node has vanished.
-            "tcp_keepalives_idle": 30,
-            "tcp_keepalives_interval": 10,
-            "tcp_keepalives_count": 3,
+            "lock_timeout": str(round(timeouts.lock * 1000)),
+            "statement_timeout": str(round(timeouts.statement * 1000)),
+            "idle_session_timeout": "0",  # The session holds the deploy lock while the backup runs.
+            **KEEPALIVES,
         }
         if self._session.get_server_version().major >= 14:
-            settings["idle_session_timeout"] = 0  # The session holds the deploy lock while the backup runs.
             # Roll back at once if the client is killed. Servers on some platforms reject this setting.
             check = "client_connection_check_interval"
             with contextlib.suppress(Refused):
                 await self._fetch("SELECT set_config($1, '1s', true)", check)
                 self._begin = f"BEGIN; SET LOCAL {check} = '1s'"
-        self._settings = "".join(f"SET {name} = {value};" for name, value in settings.items())
+        self._settings = set_sql(settings)
         await self.reset_session()
 
     async def reset_session(self) -> None:
         with _translate_errors():
-            await self._session.execute(f"{_RESET}; {self._settings}")
+            await self._session.execute(f"{_RESET}; {set_sql(self._session.dropped)} {self._settings}")
 
     async def watch_existing_data(self) -> None:
         with _translate_errors():
@@ -289,6 +289,7 @@ class PostgresDatabase:
             else:
                 async with StepGuard(session, self._deploy, step).around(step.statements):
                     await self._run_outside_transaction(step.statements[0])
+                    await session.repeat_dropped_settings()
                 lock = _documented_lock(step.statements[0]) if observe_locks else None
                 await session.execute(self._save_row(table, make_row()))
         except (StepError, *_ERRORS) as error:
@@ -302,6 +303,7 @@ class PostgresDatabase:
             async with guard.around(batch):
                 try:
                     await self._session.execute(_SEPARATOR.join(statement.text for statement in batch))
+                    await self._session.repeat_dropped_settings()
                 except _ERRORS as error:
                     raise _step_error(error, batch) from error
         await guard.finish()

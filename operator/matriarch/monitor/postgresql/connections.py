@@ -12,6 +12,7 @@ from typing import TypeAlias
 import asyncpg
 
 from matriarch.postgres.monitoring import MONITOR_ROLE, MonitorConfig
+from matriarch.sql import sessions
 
 Connection: TypeAlias = "asyncpg.Connection[asyncpg.Record]"
 
@@ -35,7 +36,9 @@ async def connect(config: MonitorConfig, role: str, database: str) -> Connection
     """Open a connection with timeouts. Raises one of DATABASE_ERRORS."""
     # A database's owner can set its search path, and must not get functions run with the privileges of pg_monitor.
     search_path = {"search_path": "pg_catalog"} if role == MONITOR_ROLE else {}
-    return await asyncpg.connect(
+    return await sessions.connect(
+        _SETTINGS | search_path,
+        direct=True,
         host=config.socket_directory,
         port=config.postgres_port,
         user=role,
@@ -43,7 +46,6 @@ async def connect(config: MonitorConfig, role: str, database: str) -> Connection
         database=database,
         ssl=False,
         timeout=CONNECT_TIMEOUT,
-        server_settings=_SETTINGS | search_path,
     )
 
 

@@ -27,6 +27,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.sql.server import Server, ServerFacts, Session, read_server_facts
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 T = TypeVar("T")
 
@@ -96,9 +97,6 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
             raise Refused(
                 f"The server's page size is {init['page']} bytes; only {PAGE} is supported.", reason=Reason.BAD_SPEC
             )
-        await session.execute("SET idle_session_timeout = 0")
-        if facts.version_number >= 170000:
-            await session.execute("SET transaction_timeout = 0")  # The checkpoint can take arbitrarily long.
         await retry_on_conflict(
             lambda: session.fetch(
                 "SELECT pg_catalog.pg_create_physical_replication_slot($1, true, true)",
@@ -270,7 +268,7 @@ def translate_errors() -> Iterator[None]:
             "raise max_replication_slots.",
             reason=Reason.BAD_SPEC,
         ) from error
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise Unavailable(
             f"The server interrupted the backup: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
         ) from error

@@ -8,8 +8,6 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import asyncpg
-
 from matriarch.backup.postgresql import amcheck as pg_amcheck
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.logical.fingerprint import find_tables
@@ -20,6 +18,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
+from matriarch.sql.sessions import DRIVER_ERRORS, connect
 
 _SHOWN = 100  # Characters of a value that a message shows.
 _AHEAD = 100  # Rows of a query result that are held in memory at once.
@@ -99,13 +98,8 @@ async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> No
     session: Session | None = None
     try:
         async with asyncio.timeout(query.timeout + _LET_GO):
-            session = made = await asyncpg.connect(
-                host=str(place.sockets),
-                user=role,
-                database=query.database,
-                statement_cache_size=0,
-                connection_class=Session,
-                server_settings=given,
+            session = made = await connect(
+                given, direct=True, host=str(place.sockets), user=role, database=query.database
             )
             async with made.transaction(readonly=True):
                 # Override any value that ALTER DATABASE or ALTER ROLE has set.
@@ -113,7 +107,7 @@ async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> No
                 why = await (_compare(made, query) if query.expect is not None else _check_true(made, query))
     except TimeoutError:
         raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise _failed(query, safe_error_text(error)) from error
     finally:
         if session is not None:

@@ -78,8 +78,6 @@ class CopyReader:
         await session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         await session.execute(f"SET TRANSACTION SNAPSHOT {literal(self._snapshot)}")
         await session.execute("SET LOCAL synchronize_seqscans = off")  # Read the rows in physical order.
-        if session.get_server_version() >= (17,):
-            await session.execute("SET LOCAL transaction_timeout = 0")
         await fingerprint.lock_tables(session, [one.table for one in self._tables])
 
     @property

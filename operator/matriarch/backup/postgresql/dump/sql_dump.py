@@ -30,14 +30,9 @@ from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.sql.server import TCP_USER_TIMEOUT, Server, Session
+from matriarch.postgres.session_settings import as_options
+from matriarch.sql.server import DUMP_SETTINGS, Server, Session
 
-# pg_dump takes these settings from the server. They must match our own sessions (server._SESSION), which read the
-# restored tables for comparison. Any server can load either form. The time zone is set through PGTZ, because libpq
-# sends that variable itself and it would override an option.
-_OPTIONS = f"-c bytea_output=hex -c lc_monetary=C -c statement_timeout=0 -c tcp_user_timeout={TCP_USER_TIMEOUT}"
-"""pg_dump disables statement_timeout itself, but only after its first statements."""
-_ZONE = {"PGTZ": "UTC"}
 CURRENCY = b"SET lc_monetary = 'C';\n\n"
 """Precedes pg_dump's output. Parsing money values depends on this setting too, and pg_dump does not set it."""
 
@@ -211,12 +206,12 @@ def _dump_options(apart: Sequence[LargeTable]) -> list[list[str]]:
 
 
 def _pg_dump(source: DumpSource, label: str, share: Sequence[str]) -> Subprocess:
-    conninfo, environment = source.server.libpq(source.database, name=label, options=_OPTIONS)
+    conninfo, environment = source.server.libpq(source.database, name=label, options=as_options(DUMP_SETTINGS))
     arguments = ["pg_dump", "--format=plain", "--no-tablespaces", f"--snapshot={source.snapshot}",
                  f"--lock-wait-timeout={_LOCK_WAIT}", f"--encoding={source.encoding}", "--no-password", *share,
                  *(f"--exclude-table-data={view}" for view in source.empty), *source.exclusions,
                  "--dbname", conninfo]  # fmt: skip
-    return Subprocess(arguments, environment | _ZONE, stdout=True, major=source.major)
+    return Subprocess(arguments, environment, stdout=True, major=source.major)
 
 
 def _explain(text: str) -> MatriarchError:

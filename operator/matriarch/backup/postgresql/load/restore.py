@@ -18,8 +18,6 @@ import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 
-import asyncpg
-
 from matriarch.backup.postgresql import databases, interrupted_import, subscriptions
 from matriarch.backup.postgresql.amcheck import amcheck
 from matriarch.backup.postgresql.dump import directory_objects
@@ -65,20 +63,14 @@ from matriarch.sql.server import (
     read_server_facts,
     restore_parameters,
 )
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 # The first minor release of each major version whose psql supports \restrict.
 _RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
 
 UNDO_FIRST = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
 UNDO_LAST = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
-_UNREACHED = (
-    asyncpg.PostgresError,
-    asyncpg.InterfaceError,
-    asyncpg.InternalClientError,
-    OSError,
-    TimeoutError,
-    MatriarchError,
-)
+_UNREACHED = (*DRIVER_ERRORS, MatriarchError)
 
 
 async def restore(request: RestoreRequest) -> RestoreResult:
@@ -138,8 +130,6 @@ async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreRe
             )
         # The restore must be able to drop what it created, even when the volume is full.
         await session.execute("SET default_transaction_read_only = off")
-        if facts.version_number >= 140000:  # This session holds the lock and is idle while other sessions load.
-            await session.execute("SET idle_session_timeout = 0")
         server = replace(server, parameters=restore_parameters(facts.version_number))
         await target.lock(session)
         if (done := await target.finished(session, task.restore_id)) is not None:
@@ -159,7 +149,7 @@ async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreRe
         moved = await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop, wanted)
         own = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
         return await _fill_and_switch(request, server, session, opened, wanted, places, moved, own=own)
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise _explain(error) from error
     finally:
         with contextlib.suppress(Exception):
@@ -230,7 +220,7 @@ async def _target_server(servers: list[Server]) -> tuple[Server, ServerFacts]:
         server = await choose_server(servers, "primary")
         async with server.session(server.database or POSTGRES, name="matriarch restore") as session:
             return server, await read_server_facts(session)
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise _explain(error) from error
     except Unavailable as error:
         raise Unavailable(str(error), reason=Reason.TARGET_UNAVAILABLE) from error

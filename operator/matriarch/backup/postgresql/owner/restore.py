@@ -37,6 +37,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.result import RestoreResult
+from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
@@ -46,11 +47,7 @@ from matriarch.sql.server import Server, ServerFacts, Session
 
 _NAME = "matriarch restore"
 _ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
-_SETTINGS = """
-    SELECT set_config(name, value, false) FROM pg_settings JOIN (VALUES
-        ('transaction_timeout', '0'), ('restrict_nonsystem_relation_kind', ''), ('default_transaction_read_only', 'off')
-    ) AS changed (name, value) USING (name)
-"""
+_SETTINGS = set_sql({RESTRICTED_KINDS: "", "default_transaction_read_only": "off"})
 _RELATIONS = """
     SELECT c.oid, n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE c.relkind IN ('r', 'p', 'S') AND n.nspname = ANY ($1)

@@ -24,8 +24,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
-import asyncpg
-
 from matriarch.backup.postgresql import interrupted_import, subscriptions
 from matriarch.backup.postgresql.subprocesses import data_major, find_tool
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
@@ -37,6 +35,7 @@ from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import segment_start
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 from matriarch.postgres.timeline import Switch, parse_history
+from matriarch.sql.sessions import DRIVER_ERRORS, connect
 
 log = logging.getLogger(__name__)
 
@@ -251,17 +250,17 @@ async def _disable_subscriptions(run: Path, own: bool) -> tuple[datetime | None,
     """Disable all subscriptions. Return the time of the last commit, their names, and those of closed databases."""
     try:
         async with asyncio.timeout(_READY):
-            session = await asyncpg.connect(
-                host=str(run), port=5432, user="postgres", database="template1",
-                server_settings={"default_transaction_read_only": "off"},
-            )  # fmt: skip
+            settings = {"default_transaction_read_only": "off"}
+            session = await connect(
+                settings, direct=True, host=str(run), port=5432, user="postgres", database="template1"
+            )
             try:
                 found = await session.fetchval("SELECT pg_catalog.pg_last_xact_replay_timestamp()")
                 disabled = subscriptions.format_subscriptions(await subscriptions.disable(session, own=own))
                 closed = await session.fetchval(interrupted_import.CLOSED_DATABASES)
             finally:
                 await session.close(timeout=5)
-    except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, TimeoutError) as error:
+    except DRIVER_ERRORS as error:
         raise Unavailable(
             f"Cannot query the recovered server: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
         ) from None

@@ -30,11 +30,13 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.reasons import Reason
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RestoreTask, TablesTask, WalPoint
+from matriarch.postgres.session_settings import set_sql
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import NoDatabase, Server, Session, read_server_facts, restore_parameters
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 _NAME = "matriarch restore"
 _OLDEST_SERVER = 17  # that accepts the settings of a temporary server
@@ -54,7 +56,7 @@ async def restore_tables(live: Server, database: str, source: RecoverySource, ta
     """Copy the task's tables into `database`. Raises MatriarchError, whose message has no row values."""
     try:
         return await _restore_tables(live, database, source, task)
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise _explain(error) from None
 
 
@@ -94,13 +96,10 @@ async def _live_session(live: Server, database: str) -> AsyncIterator[Session]:
         facts = await read_server_facts(session)
         if facts.role != "primary":
             raise Refused("The target is a replica; restore into the primary.", reason=Reason.TARGET_IS_REPLICA)
-        settings = {"xmloption": "content", "array_nulls": "on"}
-        if facts.version_number >= 170000:
-            settings["transaction_timeout"] = "0"
         if facts.superuser:
-            settings |= {**restore_parameters(facts.version_number), "session_replication_role": "replica"}
+            settings = {**restore_parameters(facts.version_number), "session_replication_role": "replica"}
             del settings["default_transaction_read_only"]  # the agent sets it when the volume is almost full
-        await session.executemany("SELECT set_config($1, $2, false)", list(settings.items()))
+            await session.execute(set_sql(settings))
         yield session
 
 

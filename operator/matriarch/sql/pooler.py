@@ -9,12 +9,11 @@ from collections.abc import Awaitable, Callable
 import asyncpg
 
 from matriarch.common.errors import MatriarchError
-from matriarch.sql.sessions import Connection
 
 _WAIT = 3.0  # seconds for a second connection; a pool in session mode may have none left
 
 
-async def shares_backend(session: Connection, connect: Callable[[], Awaitable[Connection]]) -> bool:
+async def shares_backend(session: asyncpg.Connection, connect: Callable[[], Awaitable[asyncpg.Connection]]) -> bool:
     """Return whether the session's server process changes, or also serves other clients. Raises asyncpg's errors."""
     try:
         backend = await _backend(session)
@@ -22,7 +21,10 @@ async def shares_backend(session: Connection, connect: Callable[[], Awaitable[Co
         return True  # Statement mode closes a connection that begins a transaction.
     if backend == session.get_server_pid():  # A proxy announces a process ID of its own.
         return False
-    with contextlib.ExitStack() as cleanup, contextlib.suppress(TimeoutError, MatriarchError):
+    with (
+        contextlib.ExitStack() as cleanup,
+        contextlib.suppress(TimeoutError, MatriarchError, asyncpg.TooManyConnectionsError),
+    ):
         other = await asyncio.wait_for(connect(), _WAIT)
         cleanup.callback(other.terminate)
         for _ in range(5):
@@ -34,7 +36,7 @@ async def shares_backend(session: Connection, connect: Callable[[], Awaitable[Co
     return await _backend(session) != backend
 
 
-async def shares_state(session: Connection, connect: Callable[[], Awaitable[Connection]]) -> bool:
+async def shares_state(session: asyncpg.Connection, connect: Callable[[], Awaitable[asyncpg.Connection]]) -> bool:
     """Return whether other clients can inherit the session's settings. If no reset is observed, assume that they can.
 
     The probe is a setting that nothing reads. It stays behind only if a busy pool never returns the same backend.
@@ -53,6 +55,6 @@ async def shares_state(session: Connection, connect: Callable[[], Awaitable[Conn
     return True
 
 
-async def _backend(session: Connection) -> int:
+async def _backend(session: asyncpg.Connection) -> int:
     async with session.transaction():  # asyncpg prepares and executes in two round trips.
         return int(await session.fetchval("SELECT pg_backend_pid()"))
