@@ -80,7 +80,14 @@ async def restored_copy(
         )
         restored = await restore(
             RestoreRequest(
-                store=store, servers=[server.server], keys=keys, task=task, tracker=tracker, stop=stop, is_managed=True
+                store=store,
+                servers=[server.server],
+                keys=keys,
+                task=task,
+                tracker=tracker,
+                stop=stop,
+                is_managed=True,
+                adopt_server_settings=True,
             )
         )
         (name,) = restored.databases  # The database postgres gets another name.

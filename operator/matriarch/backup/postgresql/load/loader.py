@@ -7,9 +7,13 @@ sections, and each section is loaded by its own psql. Large tables that are stor
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
+
+import asyncpg
 
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.load import search_path, target
@@ -19,6 +23,7 @@ from matriarch.backup.postgresql.load.parallel import ParallelLoad
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical import roles
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql
+from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
 from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Unavailable
@@ -26,11 +31,16 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.postgres.role_settings import assignment
-from matriarch.postgres.sql import literal, quote
+from matriarch.postgres.session_settings import TEXT_INPUT, set_sql
+from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.repository.manifest_body import Database, Properties, Section
+from matriarch.repository.manifest_body import Database, Section
 from matriarch.repository.stores.base import Store
+from matriarch.sql.application import (
+    ApplicationSettings,
+    application_settings,
+)
 from matriarch.sql.server import Server, Session
 
 if TYPE_CHECKING:
@@ -94,10 +104,17 @@ async def load(
     text = read_text(request.store, opened)
     splitter = Splitter(text, tracker)
     for_all: list[str] = []
+    settings: dict[str, ApplicationSettings] = {}
+    create_section = b""
 
     def heard(line: str) -> None:
         if found := roles.PASSED_OVER.search(line):
             tracker.warnings.append(skip_warning(found[0]))
+
+    async def feed(database: Database, sql: Iterator[memoryview]) -> None:
+        name, is_partial = database.name, bool(database.omitted_schemas)
+        rewritten = search_path.rewrite_for_rows(sql, settings[name], database.extensions, partial=is_partial)
+        await _feed(server, places[name].temporary, rewritten, stop, heard=heard)
 
     for section in opened.details.sections:
         database = section.database
@@ -119,6 +136,8 @@ async def load(
                 )
             # Use one transaction, because the next attempt would treat half-created roles as the target's own.
             await _feed(server, "postgres", iter([memoryview(roles_sql)]), stop, "--single-transaction", heard=heard)
+        elif section.kind == "create":
+            create_section = await asyncio.to_thread(splitter.whole, section)
         elif section.kind == "database" and database in by_name:
             place = places[database]
             tracker.note = f"database {database}"
@@ -126,19 +145,12 @@ async def load(
             await session.execute(create_sql(properties, place.temporary, session.get_server_version().major))
             # Only superusers may connect until the database has its final name.
             await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
-            for setting in properties.settings:  # A CHECK constraint may depend on the source's time zone.
-                if setting.role is None and setting.name.lower() == "timezone":
-                    zone = literal(setting.value)
-                    await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET timezone = {zone}")
-            path = assignment(f"search_path={await _path_of_rows(session, properties, for_all)}")
-            await session.execute(f"ALTER DATABASE {quote(place.temporary)} SET {path}")
-            rows = search_path.rewrite_for_rows(
-                reorder(splitter.pieces(section), moved.get(database, ())),
-                await search_path.read_lc_monetary(session, properties),
-                by_name[database].extensions,
-                partial=bool(by_name[database].omitted_schemas),
-            )
-            await _feed(server, place.temporary, rows, stop, heard=heard)
+            on_target = await _target_settings(session, properties.owner, for_all)
+            settings[database] = settings_for_load(on_target, properties, create_section)
+            # These defaults override all others, and reach the sessions of pg_restore through any proxy.
+            defaults = {**settings[database].for_rows(), **TEXT_INPUT, **server.parameters}
+            await _set_defaults(session, f"ROLE SESSION_USER IN DATABASE {quote(place.temporary)}", defaults)
+            await feed(by_name[database], reorder(splitter.pieces(section), moved.get(database, ())))
         else:
             await asyncio.to_thread(splitter.skip, section)
     await asyncio.to_thread(splitter.finish)
@@ -148,35 +160,35 @@ async def load(
         jobs = directory_objects.jobs(opened, request.task.jobs)
         load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
         for name, known in by_name.items():
-            into = places[name].temporary
-            left = await in_thread(partial(load.database, name, into))
-            currency = await search_path.read_lc_monetary(session, known.properties)
-            await _feed(
-                server,
-                into,
-                search_path.rewrite_for_rows(
-                    iter([memoryview(left)]), currency, known.extensions, partial=bool(known.omitted_schemas)
-                ),
-                stop,
-                heard=heard,
-            )
+            left = await in_thread(partial(load.database, name, places[name].temporary, settings[name].for_rows()))
+            await feed(known, iter([memoryview(left)]))
     for name, place in places.items():  # Apply settings last, because they could change how the SQL is interpreted.
         await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
+        await session.execute(f"ALTER ROLE SESSION_USER IN DATABASE {quote(place.temporary)} RESET ALL")
+        if request.adopt_server_settings:
+            inherited = {setting: value for role, setting, value in settings[name].entries if role is None}
+            await _set_defaults(session, f"DATABASE {quote(place.temporary)}", inherited)
         for statement in properties_sql(by_name[name].properties, place.temporary):
             await session.execute(statement)
     if for_all:
         await _feed(server, "postgres", iter([memoryview("".join(for_all).encode())]), stop, heard=heard)
 
 
-async def _path_of_rows(session: Session, properties: Properties, for_all: Sequence[str]) -> str:
-    """Return `search_path.owner_search_path` with the `for_all` settings applied, which are loaded last."""
+async def _set_defaults(session: Session, subject: str, settings: Mapping[str, str]) -> None:
+    for name, value in settings.items():
+        with contextlib.suppress(asyncpg.DataError, asyncpg.SyntaxOrAccessError):  # The target may lack a locale.
+            await session.execute(f"ALTER {subject} SET {assignment(f'{name}={value}')}")
+
+
+async def _target_settings(session: Session, owner: str, for_all: Sequence[str]) -> ApplicationSettings:
+    """Return the settings of a new database, with the `for_all` statements applied, which are loaded last."""
     trial = session.transaction()
     await trial.start()
     try:
         for statement in for_all:
-            if statement.lstrip().startswith('ALTER ROLE ALL SET "search_path" '):
+            if statement.lstrip().startswith("ALTER ROLE ALL SET "):
                 await session.execute(statement)
-        return await search_path.owner_search_path(session, properties)
+        return await application_settings(session, [owner], in_this_database=False)
     finally:
         await trial.rollback()
 
@@ -198,7 +210,8 @@ async def _feed(
     child = Subprocess(arguments, environment, stdin=True, on_line=heard)
 
     def work() -> int:
-        for piece in pieces:
+        # A proxy may have dropped the parameters from the login.
+        for piece in chain([f"{set_sql(server.parameters)}\n".encode()], pieces):
             if not child.feed(piece, stop):
                 break
         child.end_input()

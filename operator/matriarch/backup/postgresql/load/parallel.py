@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
 
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
@@ -24,6 +24,9 @@ from matriarch.common.reasons import Reason
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Part
 from matriarch.repository.stores.base import Store
+from matriarch.sql.application import (
+    adopt_sql,
+)
 from matriarch.sql.server import Server, Session
 
 _NAME = "matriarch restore"
@@ -31,6 +34,7 @@ _BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMM
 """Archive entries that may fail without failing the restore (see search_path.py). They are all restored last."""
 _BY_PSQL_WITH_KEYS = re.compile(_BY_PSQL.pattern + rb"|\d+; \d+ \d+ (FK CONSTRAINT|COMMENT .* CONSTRAINT) ")
 """With TimescaleDB, foreign keys must be rewritten too (see extension_steps.py)."""
+_FAILURE = re.compile(r"from TOC entry \d+;|could not execute query: .*|errors ignored on restore: \d+")
 
 
 def check_tool(opened: OpenedManifest) -> None:
@@ -43,15 +47,6 @@ def check_tool(opened: OpenedManifest) -> None:
             "that version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
-
-
-_OWN = """
-SELECT set_config(name, substr(setting, length(name) + 2), false)
-FROM pg_catalog.pg_db_role_setting s JOIN pg_catalog.pg_database d ON d.oid = s.setdatabase,
-     unnest(s.setconfig) setting, split_part(setting, '=', 1) name
-WHERE d.datname = current_database() AND s.setrole = 0 AND lower(name) IN ('timezone', 'search_path')
-"""
-"""Applies the database's time zone and search path, which CHECK constraints may need. Sessions start with others."""
 
 
 class ParallelLoad:
@@ -77,7 +72,7 @@ class ParallelLoad:
         self._older = older
         self._ended = StopFlag()
 
-    def database(self, name: str, place: str) -> bytes:
+    def database(self, name: str, place: str, settings: Mapping[str, str]) -> bytes:
         """Load the objects of database `name` into the database that is currently called `place`.
 
         Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
@@ -85,22 +80,23 @@ class ParallelLoad:
         """
         parts = [part for part in self._opened.details.parts if part.database == name]
         self._tracker.note = f"rows of {name}"
-        self._rows([part for part in parts if part.kind == "rows"], place)
+        self._rows([part for part in parts if part.kind == "rows"], place, settings)
         self._tracker.note = f"indexes of {name}"
         return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
 
-    def _rows(self, parts: Sequence[Part], place: str) -> None:
+    def _rows(self, parts: Sequence[Part], place: str, settings: Mapping[str, str]) -> None:
         waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
-        run_in_workers(waiting, self._jobs, partial(self._server.session, place, name=_NAME), self._copy, self._ended)
+        copy = partial(self._copy, adopt_sql(settings))
+        run_in_workers(waiting, self._jobs, partial(self._server.session, place, name=_NAME), copy, self._ended)
 
-    async def _copy(self, session: Session, part: Part) -> None:
+    async def _copy(self, setup: str, session: Session, part: Part) -> None:
         assert part.table is not None
-        await session.execute("SET xmloption = content")  # As in pg_dump. This also accepts XML documents.
-        await session.execute(_OWN)
+        await session.execute(f"BEGIN; {setup}")
         copying = session.copy_to_table(
             part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
         )
         await await_with_check(copying, self._look)
+        await session.execute("COMMIT")
 
     async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
         """Yield the object's content. Blocking on the store is safe, because this thread loads no other object."""
@@ -128,23 +124,49 @@ class ParallelLoad:
             by_psql = _BY_PSQL_WITH_KEYS if "timescaledb" in database.extensions else _BY_PSQL
             listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
             with private_file(line for line in listed if not by_psql.match(line)) as wanted:
-                self._pg_restore(part, archive, "--exit-on-error", f"--jobs={self._jobs}", "--no-password",
-                                 "--no-tablespaces", "--dbname", conninfo, wanted=wanted)  # fmt: skip
-            with private_file(line for line in listed if by_psql.match(line)) as wanted:
-                return self._pg_restore(part, archive, "--file=-", wanted=wanted)
+                failed = self._build(part, archive, wanted, conninfo)
+            with private_file(line for line in listed if by_psql.match(line) or line.startswith(failed)) as wanted:
+                return self._pg_restore(part, archive, "--no-tablespaces", "--file=-", wanted=wanted)
+
+    def _build(self, part: Part, archive: PrivateFile, wanted: PrivateFile, conninfo: str) -> tuple[bytes, ...]:
+        """Restore the entries in parallel. If a name was not found, return the list prefixes of those that failed.
+
+        An index may call a function that needs the application's search path. Only psql's input has that retry.
+        """
+        reports: list[str] = []
+        options = ("--verbose", f"--jobs={self._jobs}", "--no-password", "--no-tablespaces", "--dbname", conninfo)
+        try:
+            self._pg_restore(
+                part, archive, *options, wanted=wanted, on_line=lambda line: reports.extend(_FAILURE.findall(line))
+            )
+        except (Corrupt, Refused):
+            if not (errors := [report for report in reports if report.startswith("could")]):
+                raise
+            failed = {report.split()[-1].encode() for report in reports if report.startswith("from")}
+            if "does not exist" in errors[0] and reports[-1] == f"errors ignored on restore: {len(failed)}":
+                return tuple(failed)
+            raise _explained(errors[0][:600], part.database) from None
+        return ()
 
     def post_data_sql(self, part: Part) -> bytes:
         """Return a whole post-data archive as SQL."""
         with private_file(read(self._store, self._opened, part.object)) as archive:
             return self._pg_restore(part, archive, "--no-tablespaces", "--file=-")
 
-    def _pg_restore(self, part: Part, archive: PrivateFile, *options: str, wanted: PrivateFile | None = None) -> bytes:
+    def _pg_restore(
+        self,
+        part: Part,
+        archive: PrivateFile,
+        *options: str,
+        wanted: PrivateFile | None = None,
+        on_line: Callable[[str], None] = lambda _: None,
+    ) -> bytes:
         """Run pg_restore and return its output. `wanted` is a file that lists the archive entries to restore."""
         _, environment = self._server.libpq(part.database, name=_NAME)
         files = [file.descriptor for file in (archive, wanted) if file is not None]
         chosen = [] if wanted is None else [f"--use-list={wanted.path}"]
         arguments = ["pg_restore", *options, *chosen, archive.path]
-        child = Subprocess(arguments, environment, stdout=True, files=files, group=True)
+        child = Subprocess(arguments, environment, stdout=True, files=files, group=True, on_line=on_line)
         text = bytearray()
         try:
             child.copy_out(text.extend, self._stop.check, may_be_silent=True)

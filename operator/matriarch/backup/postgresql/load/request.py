@@ -24,3 +24,5 @@ class RestoreRequest:
     """Replace databases only while the connection gate keeps clients out."""
     is_managed: bool = False
     """The target is a cluster or a temporary server, so a failure to load is recorded as the backup's fault."""
+    adopt_server_settings: bool = False
+    """The target stands in for the source, so its databases get the source server's time zone and similar settings."""

@@ -6,8 +6,8 @@ and its definitions depend on that. Their unqualified names mean built-in object
 differently, because an exact type match wins wherever it is on the path. Rows, however, are loaded into tables whose
 expressions are already bound. The database's own search path is therefore used only for rows.
 
-Definitions that call functions themselves are tried with the dump's path first (see `_CALLED`). Materialized views are
-refreshed without the database's path, as they are on the source since PostgreSQL 17.
+Definitions that call functions themselves are tried with the dump's path first (see `with_function_paths`).
+Materialized views are refreshed with their owner's settings.
 
 Other statements that a target might reject are rewritten in the same pass. See `_made`.
 """
@@ -22,27 +22,14 @@ from matriarch.backup.postgresql.load import extension_steps
 from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
 from matriarch.backup.postgresql.logical.sql_statements import Statement, Statements
 from matriarch.common.errors import Corrupt
-from matriarch.postgres.sql import literal, quote
-from matriarch.repository.manifest_body import Properties
-from matriarch.sql.server import Session
+from matriarch.postgres.sql import literal
+from matriarch.sql.application import (
+    ApplicationSettings,
+    adopt_sql,
+    with_function_paths,
+)
 
-_DEFAULT = '"$user", public'
-_ELSEWHERE = """
-    WITH own AS (
-        SELECT setrole, substr(item, length('search_path=') + 1) AS path
-        FROM pg_catalog.pg_db_role_setting, unnest(setconfig) item
-        WHERE setdatabase = 0 AND starts_with(item, 'search_path='))
-    SELECT (SELECT path FROM own JOIN pg_catalog.pg_roles r ON r.oid = setrole WHERE rolname = $1),
-           coalesce((SELECT path FROM own WHERE setrole = 0),
-                    (SELECT setting FROM pg_catalog.pg_file_settings WHERE lower(name) = 'search_path'
-                     ORDER BY seqno DESC LIMIT 1))
-"""
-"""Reads the owner's and the server's search path from the catalogs. The session's own setting hides the default."""
-_CURRENCY_OF_ALL = """
-    SELECT setting FROM pg_catalog.pg_file_settings WHERE lower(name) = 'lc_monetary' ORDER BY seqno DESC LIMIT 1
-"""
-
-_OWN = b"RESET search_path;\n"  # Resets to the database's setting. See of_owner.
+_OWN = b"RESET search_path;\n"  # Resets to the application's path, which loader.py has made the default.
 _DUMPS = b"SET search_path = '';\n"
 _ROWS = re.compile(rb"COPY .* FROM stdin ;")
 # ATTACH PARTITION evaluates CHECK constraints, and all its names are schema-qualified.
@@ -53,82 +40,43 @@ _CALLING = re.compile(rb"ALTER TABLE .* ADD CONSTRAINT .* (CHECK|EXCLUDE) |CREAT
 _CURRENCY = re.compile(rb"SET lc_monetary ")  # Absent from older dumps, which have money in the source's format.
 _ALL_SESSIONS = b"ALTER DATABASE :\"DBNAME\" SET lc_monetary = 'C';\n"  # This also covers pg_restore's sessions.
 _TIMEOUT = re.compile(rb"SET transaction_timeout ")
-"""pg_dump 17 writes this even for older servers, which reject it. Newer servers get it from server.undisturbed."""
+"""pg_dump 17 writes this even for older servers, which reject it. Newer servers get it from restore_parameters."""
 COLUMN_OPTIONS = re.compile(rb"ALTER (FOREIGN )?TABLE .* ALTER COLUMN \S+ SET \( \) ;")
 """A pg_dump that predates attribute versions (17.12) writes them as the option pg_attver, which others reject."""
 _COMMENTS = re.compile(rb"\A(?:\s|--[^\n]*\n)*")
+_OWNER = re.compile(rb"; Owner: (.*)")  # in pg_dump's comment
 
-# Some definitions call functions. To check that a generated column or partition key is immutable, PostgreSQL inlines
-# SQL functions and parses their bodies with the dump's search path. It does not inline a function that has its own
-# search path, so the statement is retried with one set temporarily on the functions.
-_CALLED = """DO ${0}_$
-DECLARE called oid[];
-BEGIN
-    EXECUTE ${0}$%s${0}$;
-EXCEPTION WHEN undefined_function OR undefined_table OR undefined_object THEN
-    WITH given AS (
-        UPDATE pg_catalog.pg_proc SET proconfig = ARRAY['search_path=' || reset_val] FROM pg_catalog.pg_settings
-        WHERE name = 'search_path' AND proconfig IS NULL AND pg_proc.oid >= 16384  -- PostgreSQL's own name all in full
-        RETURNING pg_proc.oid)
-    SELECT pg_catalog.array_agg(oid) INTO called FROM given;
-    EXECUTE ${0}$%s${0}$;
-    UPDATE pg_catalog.pg_proc SET proconfig = NULL WHERE oid = ANY (called);
-END ${0}_$;
-"""
+# COPY does not write to a materialized view, so the view is marked as a table within one transaction.
+# See dump/protected_views.py.
+_VIEW_ROWS = re.compile(rb"CREATE TEMPORARY TABLE matriarch_view_rows \(LIKE (.*)\);\s*", re.DOTALL)
+_SET_KIND = "UPDATE pg_catalog.pg_class SET relkind = '{}', relispopulated = true WHERE oid = {}::regclass;\n"
 
 # Statements that may fail with only a warning, which is better than a database that cannot be restored. A materialized
 # view may read an unreachable server, or its query may fail on rows added since its last refresh. Only superusers may
 # own event triggers and foreign-data wrappers, and the owner may no longer be a superuser.
 _TRIED = re.compile(rb"REFRESH MATERIALIZED VIEW |ALTER (EVENT TRIGGER|FOREIGN DATA WRAPPER) .* OWNER TO ")
 _EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
-_TRYING = """DO ${0}_$
-DECLARE tried text := ${0}$%s${0}$;
+_TRYING = """DO ${tag}_$
+DECLARE tried text := ${tag}${statement}${tag}$;
 BEGIN
-%c    EXECUTE tried;
+    {setup}
+    EXECUTE tried;
 EXCEPTION WHEN OTHERS THEN
-    RAISE WARNING '{1}% (%)', tried, SQLERRM;
-END ${0}_$;
+    RAISE WARNING '{marker}% (%)', tried, SQLERRM;
+END ${tag}_$;
 """
-_SHOWN = """    BEGIN
-        PERFORM pg_catalog.set_config('lc_monetary', %s, true);
-    EXCEPTION WHEN OTHERS THEN  -- a server without this locale shows money as the dump has it
-    END;
-"""
-
-
-async def owner_search_path(session: Session, properties: Properties) -> str:
-    """Return the search_path value of an application that logs in as the database's owner.
-
-    `session` must be a superuser's, on a server where the owner's role exists.
-    """
-    ((of_role, of_all),) = await session.fetch(_ELSEWHERE, properties.owner)
-    return combine_search_paths(properties, of_role, of_all)
-
-
-def combine_search_paths(properties: Properties, of_role: str | None, of_all: str | None) -> str:
-    """Combine the search paths that apply to the owner, in PostgreSQL's order of precedence.
-
-    `of_role` is the owner's setting for all databases, and `of_all` is the server-wide setting.
-    """
-    by_role = {s.role: s.value for s in properties.settings if s.name.lower() == "search_path"}
-    # Append the lower-priority paths too, because another role with another path may have written the rows.
-    paths = ("pg_catalog", by_role.get(properties.owner), of_role, by_role.get(None), of_all, _DEFAULT)
-    return ", ".join(dict.fromkeys(p for p in paths if p)).replace('"$user"', quote(properties.owner))
-
-
-async def read_lc_monetary(session: Session, properties: Properties) -> str:
-    """Return the lc_monetary of the database's clients. Materialized views may store money formatted as text."""
-    own = next((s.value for s in properties.settings if s.role is None and s.name.lower() == "lc_monetary"), None)
-    return own or await session.fetchval(_CURRENCY_OF_ALL) or "C"
 
 
 def rewrite_for_rows(
-    text: Iterator[memoryview], currency: str = "C", extensions: Collection[str] = (), *, partial: bool = False
+    text: Iterator[memoryview],
+    settings: ApplicationSettings,
+    extensions: Collection[str] = (),
+    *,
+    partial: bool = False,
 ) -> Iterator[bytes]:
-    """Rewrite a dump to load rows with the database's search path, and everything else with the dump's.
+    """Rewrite a dump to load rows with the application's search path, and everything else with the dump's.
 
-    `currency` is the lc_monetary for refreshing materialized views. A `partial` dump may lack the functions of its
-    event triggers.
+    A `partial` dump may lack the functions of its event triggers.
     """
     found = Statements(text)
     while True:
@@ -143,20 +91,34 @@ def rewrite_for_rows(
             yield _OWN + statement.text
             yield from found.rows()
             yield _DUMPS
+        elif view := _VIEW_ROWS.fullmatch(_COMMENTS.sub(b"", statement.text)):
+            yield from _fill_view(view[1].decode(), found)
         elif _ATTACH.match(statement.outline):
             yield _OWN + statement.text + _DUMPS
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
             yield replacement
         else:
-            yield _made(statement, currency, partial)
+            yield _made(statement, settings, partial)
 
 
-def _made(statement: Statement, currency: str, partial: bool) -> bytes:
-    tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
+def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:
+    """Load a materialized view with the rows that the dump has for a temporary table."""
+    as_table, as_view = (_SET_KIND.format(kind, literal(view)) for kind in "rm")
+    statements.next()  # COPY
+    yield f"BEGIN;\n{as_table}".encode() + _OWN + f"COPY {view} FROM stdin;\n".encode()
+    yield from statements.rows()
+    statements.next()  # DROP TABLE
+    yield _DUMPS + f"{as_view}COMMIT;\n".encode()
+
+
+def _made(statement: Statement, settings: ApplicationSettings, partial: bool) -> bytes:
+    """The dump can have any encoding. Latin-1 passes its bytes through unchanged."""
     if _TRIED.match(statement.outline) or (partial and _EVENT_TRIGGER.match(statement.outline)):
-        alone = _COMMENTS.sub(b"", statement.text).strip(b";\n")
-        shown = _SHOWN % literal(currency) if statement.outline.startswith(b"REFRESH") else ""
-        return _TRYING.format(tag, SKIP_MARKER).encode().replace(b"%c", shown.encode()).replace(b"%s", alone)
+        tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
+        alone, setup = _COMMENTS.sub(b"", statement.text).strip(b";\n").decode("latin-1"), ""
+        if statement.outline.startswith(b"REFRESH") and (owner := _OWNER.search(statement.text)):
+            setup = adopt_sql(settings.of_roles(owner[1].decode(errors="replace")))
+        return _TRYING.format(tag=tag, statement=alone, setup=setup, marker=SKIP_MARKER).encode("latin-1")
     if (replacement := extension_steps.rewrite_create(statement)) is not None:
         return replacement
     if COLUMN_OPTIONS.fullmatch(statement.outline):
@@ -165,13 +127,14 @@ def _made(statement: Statement, currency: str, partial: bool) -> bytes:
         return b""
     if _CURRENCY.match(statement.outline):
         return statement.text + _ALL_SESSIONS
+    # To check that a generated column or partition key is immutable, PostgreSQL parses the bodies of SQL functions.
     calls = _CALLING.match(statement.outline) or (
         _TABLE.match(statement.outline)
         and any(words in statement.text for words in (b" GENERATED ALWAYS AS (", b"\nPARTITION BY "))
     )
     if not calls:
         return statement.text
-    return _CALLED.format(tag).encode().replace(b"%s", statement.text)
+    return with_function_paths(statement.text.decode("latin-1"), settings.for_rows()["search_path"]).encode("latin-1")
 
 
 def without_attribute_version(text: bytes) -> bytes:

@@ -14,7 +14,13 @@ from matriarch.backup.postgresql.load.search_path import COLUMN_OPTIONS, without
 from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
 from matriarch.common.error_text import safe_error_text
+from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
+from matriarch.sql.application import (
+    ApplicationSettings,
+    adopt_sql,
+    with_function_paths,
+)
 from matriarch.sql.server import Session
 
 _UNRESOLVED = (asyncpg.UndefinedFunctionError, asyncpg.UndefinedTableError, asyncpg.UndefinedObjectError)
@@ -34,25 +40,29 @@ class SchemaLoader:
         session: Session,
         scope: RestoreScope,
         *,
-        search_path: str,
+        settings: ApplicationSettings,
         missing_roles: Collection[str],
         untouched: Sequence[int],
     ) -> None:
-        """`search_path` is the application's. `untouched` has the OIDs of the relations that must not be written."""
-        self._session, self._scope, self._search_path = session, scope, search_path
+        """`untouched` has the OIDs of the relations that must not be written."""
+        self._session, self._scope, self._settings = session, scope, settings
+        self._search_path = settings.for_rows()["search_path"]
         self._missing_roles, self._untouched = set(missing_roles), untouched
-        self._last: list[str] = []
+        self._last: list[DumpStatement] = []
         self._owners: list[str] = []
         self._notes: defaultdict[str, list[str]] = defaultdict(list)
         self.created_roles: list[str] = []
 
     async def load(self, text: Iterable[bytes | memoryview]) -> None:
+        await self._session.execute(adopt_sql(self._settings.for_rows() | {"search_path": ""}))
         statements = read_statements(text)
         while (statement := await asyncio.to_thread(next, statements, None)) is not None:
             if statement.rows is None:
                 await self._execute(statement)
             else:
                 schema, table, *columns = identifiers(statement.sql)[1:-2]  # COPY … FROM stdin
+                if schema == "pg_temp":  # See dump/protected_views.py.
+                    schema, table = statement.entry.schema or "", statement.entry.name
                 await self.copy(schema, table, columns, statement.rows)
 
     async def copy(self, schema: str, table: str, columns: Sequence[str] | None, rows: Iterator[bytes]) -> None:
@@ -71,7 +81,15 @@ class SchemaLoader:
 
     async def finish(self, more: Sequence[str]) -> list[str]:
         """Run the postponed statements and `more`, and return the warnings of the whole load."""
-        for sql in (*self._last, *self._owners, *more):
+        own_settings = set_sql({**TEXT_OUTPUT, "search_path": ""})
+        for statement in self._last:
+            if is_refresh := statement.sql.startswith("REFRESH "):
+                await self._session.execute(adopt_sql(self._settings.of_roles(statement.entry.owner)))
+            await self._try(statement.sql)
+            if is_refresh:
+                await self._session.execute(own_settings)
+        await self._session.execute(own_settings)
+        for sql in (*self._owners, *more):
             await self._try(sql)
         warnings = []
         for title, noted in self._notes.items():
@@ -87,7 +105,7 @@ class SchemaLoader:
             case LoadAction.TRY:
                 await self._try(statement.sql)
             case LoadAction.TRY_LAST:
-                self._last.append(statement.sql)
+                self._last.append(statement)
             case LoadAction.SET_OWNER:
                 if await self._attempt(statement.sql):  # The new owner may not have CREATE on the schema yet.
                     self._owners.append(statement.sql)
@@ -117,6 +135,8 @@ class SchemaLoader:
                 self._notes["These large objects were overwritten"].append(str(oid))
         error = await self._attempt(sql)
         if isinstance(error, _UNRESOLVED):  # The definition may call a function whose body has unqualified names.
+            error = await self._attempt(with_function_paths(sql, self._search_path))
+        if isinstance(error, _UNRESOLVED):  # This role cannot alter the function of an extension.
             await self._set_path(self._search_path)
             error = await self._attempt(sql)
             await self._set_path("")

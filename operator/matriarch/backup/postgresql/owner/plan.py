@@ -49,6 +49,8 @@ def action_for(statement: DumpStatement, scope: RestoreScope) -> LoadAction:
         return LoadAction.RUN
     if entry.schema is not None and entry.schema not in scope.schemas:
         return LoadAction.IGNORE  # The schema as a whole is reported.
+    if entry.kind == "MATERIALIZED VIEW DATA" and not outline.startswith("REFRESH "):
+        return LoadAction.IGNORE  # It surrounds saved rows, which only a superuser can load.
     if entry.kind == "DEFAULT ACL":
         unchanged = scope.same_database and (entry.schema is None or entry.owner not in scope.roles)
         return LoadAction.IGNORE if unchanged else LoadAction.TRY_LAST

@@ -22,10 +22,10 @@ from matriarch.backup.postgresql.load.extension_rows import MovedRows, reorder
 from matriarch.backup.postgresql.load.loader import Splitter, check_object, read_text
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
 from matriarch.backup.postgresql.load.request import RestoreRequest
-from matriarch.backup.postgresql.load.search_path import combine_search_paths
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql, read_properties
 from matriarch.backup.postgresql.logical.roles import created_role_names
+from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
 from matriarch.backup.postgresql.owner import privileges, replaced
 from matriarch.backup.postgresql.owner.entries import read_statements
 from matriarch.backup.postgresql.owner.loader import SchemaLoader
@@ -42,6 +42,9 @@ from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database
+from matriarch.sql.application import (
+    application_settings,
+)
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Server, ServerFacts, Session
 
@@ -53,10 +56,6 @@ _RELATIONS = """
     WHERE c.relkind IN ('r', 'p', 'S') AND n.nspname = ANY ($1)
 """
 _PUBLISHED = "SELECT format('%I.%I in %I', schemaname, tablename, pubname) FROM pg_publication_tables"
-_ROLE_PATH = """
-    SELECT substr(item, length('search_path=') + 1) FROM pg_roles, unnest(rolconfig) item
-    WHERE rolname = session_user AND starts_with(item, 'search_path=')
-"""
 
 
 async def restore_as_owner(
@@ -166,6 +165,7 @@ class _Contents:
     roles: set[str]
     large_objects: set[int]
     moved_rows: list[MovedRows]
+    create_section: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,12 +176,12 @@ class _Backup:
 
     def check(self) -> _Contents:
         """Read and verify the whole backup, and return the names in it."""
-        request, roles = self.request, set[str]()
+        request, sections = self.request, {"roles": b"", "create": b""}
         request.tracker.step("Checking", bytes_total=self.opened.body.size)
         schemas, large_objects = set[str](), set[int]()
         user_tables, has_other_rows = {(table.schema, table.name) for table in self.database.tables}, False
         with failed_checks.recording(request.store, self.opened.manifest, Depth.READ):
-            for statement in read_statements(self.sql(roles)):
+            for statement in read_statements(self.sql(sections)):
                 if statement.entry.schema:
                     schemas.add(statement.entry.schema)
                 elif oid := statement.created_large_object:
@@ -198,14 +198,14 @@ class _Backup:
         # pg_dump does not mention an empty `public`. It does write privileges on system catalogs.
         schemas |= {"public", *(table.schema for table in self.database.tables)}
         schemas -= {"pg_catalog", "information_schema", *self.database.omitted_schemas}
-        return _Contents(schemas, roles, large_objects, moved)
+        return _Contents(schemas, created_role_names(sections["roles"]), large_objects, moved, sections["create"])
 
-    def sql(self, roles: set[str] | None = None) -> Iterator[memoryview]:
-        """Yield the database's SQL, and add the names of the backup's roles to `roles`."""
+    def sql(self, sections: dict[str, bytes] | None = None) -> Iterator[memoryview]:
+        """Yield the database's SQL, and add its other sections to `sections`, for the kinds that this has as keys."""
         splitter = Splitter(read_text(self.request.store, self.opened), self.request.tracker)
         for section in self.opened.details.sections:
-            if section.kind == "roles" and roles is not None:
-                roles |= created_role_names(splitter.whole(section))
+            if sections and section.kind in sections and section.database in (None, self.database.name):
+                sections[section.kind] += splitter.whole(section)
                 continue
             for piece in splitter.pieces(section):
                 self.request.stop.check()
@@ -247,16 +247,16 @@ class _SchemaRestore:
         published = set(await self._names(_PUBLISHED))
         kept = await self._clear(objects)
         untouched = {oid: (schema, name) for oid, schema, name in await session.fetch(_RELATIONS, scope.schemas)}
+        on_target = await application_settings(
+            session, [await session.fetchval("SELECT session_user"), properties.owner]
+        )
         loader = SchemaLoader(
             session,
             scope,
-            search_path=combine_search_paths(properties, await session.fetchval(_ROLE_PATH), None),
+            settings=settings_for_load(on_target, properties, self._contents.create_section),
             missing_roles=self._contents.roles - (await target.roles(session)).keys(),
             untouched=list(untouched),
         )
-        for setting in properties.settings:  # A CHECK constraint may depend on the source's time zone.
-            if setting.role is None and setting.name.lower() == "timezone":
-                await session.execute("SELECT set_config('timezone', $1, true)", setting.value)
         await self._backup.load(loader, self._server, self._contents.moved_rows)
         for statement in defaults:
             await session.execute(statement)
@@ -264,7 +264,6 @@ class _SchemaRestore:
         if scope.same_database:
             await privileges.reset_schema_grants(session, scope.schemas)
         self.warnings += await loader.finish(await self._database_statements())
-        await session.execute("RESET timezone")
         restored = await self._compare(scope, set(untouched.values()))
         await self._report_surroundings(scope)
         self._warn("These tables are no longer published", list(published.difference(await self._names(_PUBLISHED))))

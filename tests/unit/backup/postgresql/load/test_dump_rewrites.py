@@ -3,10 +3,13 @@
 import pytest
 
 from matriarch.backup.postgresql.load.search_path import rewrite_for_rows
+from matriarch.sql.application import (
+    ApplicationSettings,
+)
 
 
 def rewritten(sql, *extensions):
-    return b"".join(rewrite_for_rows(iter([memoryview(sql.encode())]), "C", extensions)).decode()
+    return b"".join(rewrite_for_rows(iter([memoryview(sql.encode())]), ApplicationSettings(), extensions)).decode()
 
 
 @pytest.mark.parametrize("table", ["TABLE ONLY public.t", 'FOREIGN TABLE ONLY public."a (b"'])

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.backup.postgresql.load.search_path import combine_search_paths, rewrite_for_rows
+from matriarch.backup.postgresql.load.search_path import rewrite_for_rows
+from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
 from matriarch.repository.manifest_body import Properties, Setting
+from matriarch.sql.application import (
+    ApplicationSettings,
+)
 
 
 @pytest.mark.parametrize(
@@ -32,7 +36,8 @@ def test_the_path_of_the_owner(
         owner="app", encoding="UTF8", provider="c", collate="C", ctype="C", locale=None, icu_rules=None,
         connection_limit=-1, comment=None, grants=None, settings=(Setting(role=None, name="jit", value="off"), *said),
     )  # fmt: skip
-    assert combine_search_paths(properties, of_role, of_all) == path
+    target = ApplicationSettings(["app"], [(None, "search_path", of_all or ""), ("app", "search_path", of_role or "")])
+    assert settings_for_load(target, properties, b"").for_rows() == {"search_path": path}
 
 
 DUMP = b"""SELECT pg_catalog.set_config('search_path', '', false);
@@ -49,16 +54,25 @@ def test_only_rows_are_loaded_by_it(size: int) -> None:
     text = DUMP + ROWS + DUMP
     pieces = (memoryview(text[at : at + size]) for at in range(0, len(text), size))
     assert (
-        b"".join(rewrite_for_rows(pieces)) == DUMP + b"RESET search_path;\n" + ROWS + b"SET search_path = '';\n" + DUMP
+        b"".join(rewrite_for_rows(pieces, ApplicationSettings()))
+        == DUMP + b"RESET search_path;\n" + ROWS + b"SET search_path = '';\n" + DUMP
     )
 
 
 def test_a_setting_that_older_servers_do_not_know_is_left_out() -> None:
     text = b"SET lock_timeout = 0;\n-- of pg_dump 17\nSET transaction_timeout = 0;\n"
-    assert b"".join(rewrite_for_rows(iter([memoryview(text + DUMP)]))) == b"SET lock_timeout = 0;\n" + DUMP
+    assert (
+        b"".join(rewrite_for_rows(iter([memoryview(text + DUMP)]), ApplicationSettings()))
+        == b"SET lock_timeout = 0;\n" + DUMP
+    )
 
 
 def test_a_dump_that_is_not_understood_is_loaded_as_it_is() -> None:
     odd = b"SELECT /* ' */ 1;\n"
     text = DUMP + odd + ROWS
-    assert b"".join(rewrite_for_rows(memoryview(text[at : at + 50]) for at in range(0, len(text), 50))) == text
+    assert (
+        b"".join(
+            rewrite_for_rows((memoryview(text[at : at + 50]) for at in range(0, len(text), 50)), ApplicationSettings())
+        )
+        == text
+    )
