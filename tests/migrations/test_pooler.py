@@ -54,6 +54,17 @@ def test_a_shared_connection_is_refused_untouched(
         assert project.states() == {"1": "Pending"}
 
 
+def test_dropped_settings_do_not_reach_other_clients(postgresql: Project, server: Postgres, tools: Path) -> None:
+    postgresql.add("1", "CREATE TABLE t ();")
+    settings = "pool_mode = transaction\ndefault_pool_size = 1\nignore_startup_parameters = search_path"
+    with pooled(postgresql, server, tools, settings) as other_client:
+        project = replace(other_client, url=f"{other_client.url}&schema=staging")
+        with pytest.raises(Refused, match="pooler"):
+            project.deploy()
+        assert project.states() == {"1": "Pending"}
+        assert other_client.sql("SHOW search_path") == [('"$user", public',)]
+
+
 @pytest.mark.parametrize("size", [1, 5])
 def test_session_mode_works(postgresql: Project, server: Postgres, tools: Path, size: int) -> None:
     postgresql.add("1", "CREATE TABLE t ();")

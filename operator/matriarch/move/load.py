@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from itertools import chain, islice
 
 import asyncpg
@@ -24,6 +24,13 @@ from matriarch.move.plan import TablePlan
 from matriarch.move.source import Source
 from matriarch.move.target import TargetTable
 from matriarch.move.values import LargeValue
+from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
+from matriarch.postgres.sql import quote
+from matriarch.sql.application import (
+    adopt_sql,
+    application_settings,
+    with_function_paths,
+)
 from matriarch.sql.server import Session
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
@@ -45,6 +52,13 @@ _INDEXES = """
       AND reltablespace = 0 AND obj_description(indexrelid, 'pg_class') IS NULL
       AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = indexrelid AND contype <> 'f')
     ORDER BY indexrelid
+"""
+# The source may have older rows that such a check does not cover.
+_UNVALIDATED_CHECKS = """
+    SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname),
+           format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
+                  conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint'))
+    FROM pg_constraint WHERE contype = 'c' AND NOT convalidated AND coninhcount = 0 AND conrelid = ANY($1) ORDER BY oid
 """
 _TRIGGERS = """
     SELECT format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', tgrelid::regclass, tgname),
@@ -74,15 +88,35 @@ async def tables_read_by_load(session: Session, tables: Sequence[TargetTable]) -
     return {*oids, *await session.fetchval(_PARTITIONS, oids), *await session.fetchval(_RELATED, oids)}
 
 
-async def prepare_tables(session: Session, tables: Sequence[TargetTable], *, disable_triggers: bool) -> list[str]:
-    """Empty the tables and remove their foreign keys, indexes and triggers. Return the statements that restore them."""
+async def read_row_settings(session: Session, schema: str) -> dict[str, str]:
+    """Return the settings that checks and defaults expect. A client may put the tables' schema on the path itself."""
+    settings = (await application_settings(session)).for_rows()
+    return settings | {"search_path": f"pg_catalog, {quote(schema)}, {settings['search_path']}"}
+
+
+async def prepare_tables(
+    session: Session,
+    tables: Sequence[TargetTable],
+    settings: Mapping[str, str],
+    *,
+    disable_triggers: bool,
+    keep_unchecked_rows: bool = False,
+) -> list[str]:
+    """Empty the tables and remove their foreign keys, indexes and triggers. Return the statements that restore them.
+
+    The transaction has `settings` until the last of those statements.
+    """
     oids = [table.oid for table in tables]
-    steps = [step for query in (_FOREIGN_KEYS, _INDEXES) for step in await session.fetch(query, oids)]
+    steps = [tuple(step) for step in await session.fetch(_FOREIGN_KEYS, oids)]
+    steps += [
+        (drop, with_function_paths(create, settings["search_path"]))
+        for drop, create in await session.fetch(_INDEXES, oids)
+    ]
+    if keep_unchecked_rows:
+        steps += map(tuple, await session.fetch(_UNVALIDATED_CHECKS, oids))
     partitions = await session.fetchval(_PARTITIONS, oids) if disable_triggers else []
-    steps += await session.fetch(_TRIGGERS, oids + partitions)
-    # Functions in CHECK constraints and defaults expect the application's search path.
-    schema = tables[0].schema
-    await session.execute("SELECT set_config('search_path', format('%I, public', $1::text), true)", schema)
+    steps += map(tuple, await session.fetch(_TRIGGERS, oids + partitions))
+    steps.insert(0, (adopt_sql(settings), set_sql(TEXT_OUTPUT, local=True)))
     for remove, _ in steps:
         await session.execute(remove)
     await session.execute(f"TRUNCATE {', '.join(table.own_rows for table in tables)}")

@@ -35,6 +35,10 @@ from matriarch.move.options import Options
 from matriarch.move.plan import HISTORY_TABLES, TablePlan, plan_move
 from matriarch.move.schema.create import create_schema
 from matriarch.move.source import Source
+from matriarch.postgres.session_settings import TEXT_OUTPUT
+from matriarch.sql.application import (
+    adopt_sql,
+)
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import CONNECT_TIMEOUT, Server, Session
 
@@ -276,10 +280,13 @@ class _Move:
                         "moved. Stop that session, then run the move again.",
                         reason=Reason.TARGET_NOT_EMPTY,
                     )
+            settings = await load.read_row_settings(self.session, _schema(self.server))
             restore_statements = await load.prepare_tables(
-                self.session, [plan.target for plan in plans], disable_triggers=self.options.disable_triggers
+                self.session, [plan.target for plan in plans], settings, disable_triggers=self.options.disable_triggers
             )
             for table in tables:
+                # The server must read a value in the same time zone and formats as during the check.
+                await self.session.execute(adopt_sql(TEXT_OUTPUT if table.plan.is_parsed_by_server else settings))
                 await self._copy(table)
         page_check = asyncio.create_task(self._check_pages())
         try:

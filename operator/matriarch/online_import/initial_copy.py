@@ -26,6 +26,10 @@ from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.side import together
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.application import (
+    adopt_sql,
+    application_settings,
+)
 from matriarch.sql.server import Session
 
 BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
@@ -75,7 +79,9 @@ async def copy_from_start(run: ImportRun) -> None:
             await write_state(target, state)
         run.tracker.step("copy", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
         pending = iter(tables)
-        await together(*(_copy_tables(run, pending, snapshot) for _ in tables[:_JOBS]))
+        # The search path stays empty, as it is for the apply worker.
+        setup = adopt_sql((await application_settings(target.session)).for_rows() | {"search_path": ""})
+        await together(*(_copy_tables(run, pending, snapshot, setup) for _ in tables[:_JOBS]))
 
 
 async def complete_copy(run: ImportRun) -> None:
@@ -129,7 +135,7 @@ async def _snapshot(run: ImportRun, slot: str) -> AsyncIterator[str]:
         yield name.getvalue().decode().strip()
 
 
-async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapshot: str) -> None:
+async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapshot: str, setup: str) -> None:
     async with run.source.worker() as reader, run.target.worker(synchronous_commit="off") as writer:
         for table in pending:
             run.tracker.note = str(table)
@@ -142,7 +148,8 @@ async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapsho
                 TRUNCATE ONLY {table.identifier};
                 SELECT set_config('role', {literal(owner)}, true) FROM pg_class WHERE oid = {name}::regclass
                 AND has_table_privilege(relowner, oid, 'INSERT')
-                AND has_schema_privilege(relowner, relnamespace, 'USAGE')
+                AND has_schema_privilege(relowner, relnamespace, 'USAGE');
+                {setup}
             """)
             try:
                 await _copy_rows(run, reader, writer, table)

@@ -19,15 +19,19 @@ from matriarch.common.errors import Refused
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names, user_object
 from matriarch.online_import.model import FAILED
-from matriarch.online_import.settings import owner_settings, session_defaults
 from matriarch.online_import.side import WORKER, Side
 from matriarch.online_import.state import ImportRun
-from matriarch.postgres.sql import literal, quote
-from matriarch.sql.server import Session
+from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
+from matriarch.postgres.sql import quote
+from matriarch.sql.application import (
+    adopt_sql,
+    application_settings,
+)
+from matriarch.sql.server import DUMP_SETTINGS, Session
 
 Kind = Literal["index", "identity", "other"]
 
-ALLOW_VIEWS = "SELECT set_config(name, '', true) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'"
+ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""}, local=True)
 
 _NAME = r'"(?:[^"]|"")+"'
 _COMMENTS = re.compile(r"(?:\s|--[^\n]*\n)*")
@@ -108,7 +112,7 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str]) -> list[Definitio
 
 async def dump_section(run: ImportRun, section: str, snapshot: str) -> list[Definition]:
     source, stop, output = run.source, StopFlag(), bytearray()
-    server = replace(source.server, parameters={"role": "none", "statement_timeout": "0"})
+    server = replace(source.server, parameters={"role": "none", **DUMP_SETTINGS})
     conninfo, environment = server.libpq(source.database, name=WORKER)
     arguments = [
         "pg_dump", "--schema-only", f"--section={section}", f"--snapshot={snapshot}", "--encoding=UTF8",
@@ -183,13 +187,16 @@ async def refresh_views(run: ImportRun) -> None:
     """Refresh the follower's materialized views, which replication does not cover."""
     if not (views := await materialized_views(run.live.session)):
         return
-    defaults = await session_defaults(run.follower)
+    settings = await application_settings(run.follower.session)
     async with run.follower.worker(row_security="on") as session:
         for view in views:
             run.tracker.note = view
-            settings = defaults | await owner_settings(run.follower, view)
-            changes = ", ".join(f"set_config({literal(n)}, {literal(value)}, true)" for n, value in settings.items())
-            await session.execute(f"{ALLOW_VIEWS}; SELECT {changes}; REFRESH MATERIALIZED VIEW {view}")
+            owner = await session.fetchval(
+                "SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = $1::text::regclass", view
+            )
+            await session.execute(
+                f"{ALLOW_VIEWS} {adopt_sql(settings.of_roles(owner))} REFRESH MATERIALIZED VIEW {view}"
+            )
             has_rows = f"SELECT EXISTS (SELECT FROM {view})"
             if not await session.fetchval(has_rows) and await run.live.session.fetchval(has_rows):
                 run.state.warnings.append(

@@ -15,6 +15,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.online_import.model import BUSY, FAILED, OPEN_TRANSACTIONS, SideName
+from matriarch.postgres.session_settings import set_sql
 from matriarch.sql.server import Server, Session, restore_parameters
 
 T = TypeVar("T")
@@ -29,10 +30,7 @@ _PARAMETERS = {
     "default_transaction_read_only": "off",
     "role": "none",
     "synchronous_commit": "on",
-    "standard_conforming_strings": "on",
     "quote_all_identifiers": "off",
-    "xmloption": "content",
-    "array_nulls": "on",
     "work_mem": "16MB",  # The catalog queries hash pg_depend.
     BYPASS_SETTING: "on",
 }
@@ -149,9 +147,7 @@ async def connect(name: SideName, server: Server) -> Side:
         more = restore_parameters(facts["major"] * 10000)
         if not facts["superuser"]:
             more = {key: value for key, value in more.items() if key.endswith("_timeout")}
-        await session.execute(
-            "SELECT set_config(n, v, false) FROM unnest($1::text[], $2::text[]) s (n, v)", [*more], [*more.values()]
-        )
+        await session.execute(set_sql(more))
     except BaseException:
         session.terminate()
         raise

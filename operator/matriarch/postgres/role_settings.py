@@ -18,14 +18,14 @@ def assignment(item: str) -> str:
 def setting_value(name: str, value: str) -> str:
     if name.lower() not in _LISTS:
         return literal(value)
-    return ", ".join(literal(part) for part in _split_list(value)) or literal("")
+    return ", ".join(literal(part) for part in split_list(value)) or literal("")
 
 
 def parameter_name(name: str) -> str:
     return ".".join(quote(part) for part in name.split("."))
 
 
-def _split_list(value: str) -> list[str]:
+def split_list(value: str) -> list[str]:
     """Split the value of a list parameter at its commas. Items with special characters are in double quotes."""
     items: list[str] = []
     current, quoted, was_quoted = "", False, False

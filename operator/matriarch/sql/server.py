@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Self
 from urllib.parse import urlencode
@@ -299,6 +299,18 @@ class ServerFacts:
         return self.version_number // 10000
 
 
+NOT_PROVIDED = (
+    asyncpg.FeatureNotSupportedError,
+    asyncpg.ObjectNotInPrerequisiteStateError,
+    asyncpg.SyntaxOrAccessError,
+)
+"""The errors of a function that a provider has disabled, as Aurora does with those for WAL positions."""
+_REPLAY_DELAY = """
+    SELECT extract(epoch FROM now() - pg_catalog.pg_last_xact_replay_timestamp())::float8
+    WHERE pg_catalog.pg_last_wal_receive_lsn() IS DISTINCT FROM pg_catalog.pg_last_wal_replay_lsn()
+"""
+
+
 async def read_server_facts(session: Session) -> ServerFacts:
     """Query the server facts that a manifest records and that a restore checks on its target."""
     (row,) = await session.fetch("""
@@ -310,11 +322,12 @@ async def read_server_facts(session: Session) -> ServerFacts:
                pg_catalog.pg_is_in_recovery() AS standby,
                host(pg_catalog.inet_server_addr()) AS address,
                nullif(current_setting('cluster_name'), '') AS instance,
-               (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user) AS superuser,
-               CASE WHEN pg_catalog.pg_is_in_recovery()
-                     AND pg_catalog.pg_last_wal_receive_lsn() IS DISTINCT FROM pg_catalog.pg_last_wal_replay_lsn()
-                    THEN extract(epoch FROM now() - pg_catalog.pg_last_xact_replay_timestamp())::float8 END AS delay
+               (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user) AS superuser
     """)
+    delay = None
+    if row["standby"]:
+        with suppress(*NOT_PROVIDED):
+            delay = await session.fetchval(_REPLAY_DELAY)
     return ServerFacts(
         version=row["version"].split()[0],
         version_number=row["number"],
@@ -324,7 +337,7 @@ async def read_server_facts(session: Session) -> ServerFacts:
         address=row["address"],
         instance=row["instance"],
         superuser=row["superuser"],
-        replay_delay=max(row["delay"] or 0.0, 0.0),
+        replay_delay=max(delay or 0.0, 0.0),
     )
 
 

@@ -6,9 +6,14 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from weakref import WeakKeyDictionary
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.postgres.role_settings import split_list
+from matriarch.sql.application import (
+    application_settings,
+)
 from matriarch.sql.server import Session
 
 
@@ -98,12 +103,12 @@ _RELATION = """
            coalesce(pg_partition_root(oid)::oid, oid), relkind = 'p',
            CASE relkind WHEN 'p' THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(oid) WHERE isleaf)
                 ELSE ARRAY[oid] END,
-           ARRAY(SELECT quote_ident(nspname) FROM pg_namespace n WHERE (n.oid = relnamespace OR nspname = 'public')
+           ARRAY(SELECT quote_ident(nspname) FROM pg_namespace n WHERE (n.oid = relnamespace OR nspname = ANY ($2))
                  AND NOT EXISTS (SELECT FROM pg_roles owner, pg_roles other
                                  WHERE owner.oid = relowner AND owner.rolsuper AND NOT other.rolsuper
                                    AND other.rolname !~ '^pg_' AND (has_schema_privilege(other.oid, n.oid, 'CREATE')
                                                                     OR pg_has_role(other.oid, nspowner, 'MEMBER')))
-                 ORDER BY n.oid <> relnamespace)
+                 ORDER BY n.oid <> relnamespace, array_position($2, nspname))
     FROM pg_class WHERE oid = $1
 """
 _TYPE_MEMBERS = """
@@ -177,6 +182,7 @@ _FOREIGN_KEYS = f"""
       AND ARRAY[conrelid, confrelid] && ($1::oid[] || ARRAY(SELECT pg_partition_ancestors(unnest($1::oid[]))::oid))
     ORDER BY c.oid
 """
+_row_settings = WeakKeyDictionary[Session, dict[str, str]]()
 
 
 def cannot_undo(why: str) -> Refused:
@@ -187,8 +193,16 @@ def cannot_undo(why: str) -> Refused:
     )
 
 
+async def read_row_settings(session: Session) -> dict[str, str]:
+    """Return the application's settings. They are read once, because that takes a second login."""
+    if session not in _row_settings:
+        _row_settings[session] = (await application_settings(session)).for_rows()
+    return _row_settings[session]
+
+
 async def read_relation(session: Session, oid: int, former_name: str = "A table") -> Relation:
-    if (row := await session.fetchrow(_RELATION, oid)) is None:
+    schemas = split_list((await read_row_settings(session))["search_path"])
+    if (row := await session.fetchrow(_RELATION, oid, schemas)) is None:
         raise cannot_undo(f"{former_name} has been dropped since the transaction.")
     return Relation(*row)
 

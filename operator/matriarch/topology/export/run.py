@@ -23,6 +23,7 @@ from matriarch.move import load
 from matriarch.move.copy_format import Checksum
 from matriarch.move.plan import HISTORY_TABLES
 from matriarch.move.target import TargetTable, has_rows
+from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Server, Session
@@ -32,10 +33,8 @@ from matriarch.topology.export.catalog import Catalog, read_catalog
 REFUSED = "ExportRefused"
 
 _QUEUED_CHUNKS = 8
-_ALLOW_FOREIGN_TABLES = """
-    SELECT set_config(name, 'view', false) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'
-"""
-_ALLOW_VIEWS = "SELECT set_config(name, '', false) FROM pg_settings WHERE name = 'restrict_nonsystem_relation_kind'"
+_ALLOW_FOREIGN_TABLES = set_sql({RESTRICTED_KINDS: "view"})
+_ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""})
 _MATERIALIZED_VIEWS = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' ORDER BY c.oid"
 
 
@@ -73,7 +72,10 @@ async def _export(sources: list[Session], target: Session, tracker: ProgressTrac
     async with all_rows_visible(target, await load.tables_read_by_load(target, tables)):
         if not replace:
             await _require_no_rows(target, tables)
-        restore_statements = await load.prepare_tables(target, tables, disable_triggers=True)
+        settings = await load.read_row_settings(target, tables[0].schema)
+        restore_statements = await load.prepare_tables(
+            target, tables, settings, disable_triggers=True, keep_unchecked_rows=True
+        )
         tracker.step("copy")
         for table in tables:
             await _copy(sources[0], target, catalogs[0].tables[table.identifier], tracker)

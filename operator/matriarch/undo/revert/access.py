@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 from matriarch.postgres.managed_objects import AUDIT_WRITER
+from matriarch.postgres.session_settings import TEXT_OUTPUT
+from matriarch.postgres.sql import literal
 from matriarch.sql.server import Session
-from matriarch.undo.catalog import Relation
+from matriarch.undo.catalog import Relation, read_row_settings
 from matriarch.undo.live import SEARCH_PATH
 
 _IS_AUDIT = f"tgfoid IN (SELECT oid FROM pg_proc WHERE proowner = to_regrole('{AUDIT_WRITER}'))"
@@ -33,9 +35,12 @@ async def run_as_owner(session: Session, table: Relation, statement: str) -> int
     Checks, domains and index expressions call the application's functions. These could leave a SET ROLE, but not a
     SECURITY DEFINER function. The function is defined again each time, because its owner could have altered it.
     """
+    # The other settings hold for the whole transaction. These would change the text of the values in the report.
+    settings = await read_row_settings(session)
+    formats = " ".join(f"SET {name} = {literal(settings[name])}" for name in TEXT_OUTPUT if name in settings)
     await session.execute(f"""
         CREATE OR REPLACE FUNCTION pg_temp.as_owner(text, text, OUT count bigint) LANGUAGE plpgsql SECURITY DEFINER
-        SET search_path = {", ".join(("pg_catalog", *table.search_path, "pg_temp"))}
+        SET search_path = {", ".join(("pg_catalog", *table.search_path, "pg_temp"))} {formats}
         AS $${_EXECUTE}$$;
         ALTER FUNCTION pg_temp.as_owner(text, text) OWNER TO {table.owner}
     """)

@@ -10,11 +10,15 @@ from datetime import UTC, datetime
 from matriarch.common.errors import Corrupt
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.postgres.session_settings import TEXT_OUTPUT
 from matriarch.reports.undo import RowSample, UndoResult
+from matriarch.sql.application import (
+    adopt_sql,
+)
 from matriarch.sql.server import Session
-from matriarch.undo.catalog import ForeignKey, read_foreign_keys
+from matriarch.undo.catalog import ForeignKey, read_foreign_keys, read_row_settings
 from matriarch.undo.difference import TableDifference
-from matriarch.undo.live import is_undone, undo_marker
+from matriarch.undo.live import SEARCH_PATH, is_undone, undo_marker
 from matriarch.undo.revert import identity, report
 from matriarch.undo.revert.access import CatalogOverrides, run_as_owner
 from matriarch.undo.revert.conflicts import find_conflicts
@@ -115,6 +119,7 @@ async def _begin(
         SET LOCAL idle_in_transaction_session_timeout = '60s';
         SET LOCAL client_connection_check_interval = '1s'
     """)
+    await session.execute(adopt_sql({**await read_row_settings(session), **TEXT_OUTPUT, "search_path": SEARCH_PATH}))
     mode = "ROW EXCLUSIVE" if lock else "ACCESS SHARE"
     tables = [await open_table(session, t, "EXCLUSIVE" if t.root.oid in exclusive else mode) for t in difference]
     keys, overrides = await read_foreign_keys(session, _leaves(tables)), CatalogOverrides(session)

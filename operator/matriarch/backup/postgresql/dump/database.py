@@ -33,6 +33,7 @@ from matriarch.backup.postgresql.logical import extensions, fingerprint, roles
 from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES, Exclusions, find_exclusions
 from matriarch.backup.postgresql.logical.properties import create_section, read_properties
+from matriarch.backup.postgresql.logical.saved_settings import settings_comment
 from matriarch.backup.postgresql.owner.backup import DumpScope, copy_forced_tables, read_scope, unforced
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.error_text import safe_error_text
@@ -41,7 +42,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.pipeline import Packer
-from matriarch.sql.server import Server, ServerFacts, Session, read_server_facts
+from matriarch.sql.server import NOT_PROVIDED, Server, ServerFacts, Session, read_server_facts
 
 T = TypeVar("T")
 
@@ -116,13 +117,10 @@ async def _dump(
     warn: Callable[[str], None],
     scope: DumpScope,
 ) -> Database:
-    if facts.version_number >= 170000:
-        await session.execute("SET LOCAL transaction_timeout = 0")
+    if session.dropped:
+        await _check_currency(session, server)
     snapshot = await session.fetchval("SELECT pg_catalog.pg_export_snapshot()")
-    lsn = await session.fetchval(
-        "SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_last_wal_replay_lsn() "
-        "ELSE pg_catalog.pg_current_wal_insert_lsn() END::text"
-    )
+    lsn = await _wal_position(session, facts)
     properties = await read_properties(session, name, version=facts.version_number)
     size = await session.fetchval("SELECT pg_catalog.pg_database_size(pg_catalog.current_database())")
     installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
@@ -146,7 +144,8 @@ async def _dump(
     await fingerprint.lock_tables(session, wanted)
     first = await fingerprint.read_sequences(session, scope.omits)
 
-    await in_thread(lambda: packer.write(create_section(properties, name).encode()))
+    create = create_section(properties, name).encode() + await settings_comment(session)
+    await in_thread(lambda: packer.write(create))
     packer.end_section("create", name)
     await in_thread(lambda: packer.write(CURRENCY + scope.preamble))
 
@@ -224,7 +223,7 @@ async def _dump(
             rows = None
             if key in columns:
                 rows = rows_from_checksum(columns[key], text.sums[key])
-            elif aside is not None:
+            elif aside is not None and not session.dropped:  # Otherwise pg_dump may have used other formats.
                 rows = aside.found(*key)
                 if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
                     rows = None
@@ -263,6 +262,29 @@ async def _dump(
     )
 
 
+async def _wal_position(session: Session, facts: ServerFacts) -> str:
+    """Return 0/0 if the server does not report a position, as Aurora may not. A restore does not need it."""
+    function = "pg_last_wal_replay_lsn" if facts.role == "standby" else "pg_current_wal_insert_lsn"
+    with contextlib.suppress(*NOT_PROVIDED):
+        async with session.transaction():
+            return await session.fetchval(f"SELECT pg_catalog.{function}()::text") or "0/0"
+    return "0/0"
+
+
+async def _check_currency(session: Session, server: Server) -> None:
+    """pg_dump takes settings only at login. A restore reads its output under all defaults but a foreign lc_monetary."""
+    sample = "SELECT (-1234.5)::money::text"
+    expected = await session.fetchval(sample)
+    await session.execute("RESET lc_monetary")
+    if await session.fetchval(sample) != expected:
+        raise Refused(
+            f"The proxy at {server.address} drops connection settings, so pg_dump would write money in a format that "
+            "cannot be restored. Use the server's direct URL, or set lc_monetary to C for the backup's role.",
+            reason=Reason.BAD_SPEC,
+        )
+    await session.repeat_dropped_settings()
+
+
 def table_from_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     """Return the table's manifest entry from the dump stream, or None if the server must hash the table.
 
@@ -294,6 +316,8 @@ async def _run_both(text: Awaitable[None], other: Awaitable[T], *, end: Callable
 
 async def _same_server(session: Session, text: SqlDump) -> None:
     """Check that the dump's sessions are on this session's server. A load balancer could route them to another."""
+    if session.dropped:  # The proxy may also drop the names by which they are found.
+        return
     waited = 0.0
     seen: set[str] = set()
     while waited < _REACHED_WITHIN and (missing := text.sessions - seen):

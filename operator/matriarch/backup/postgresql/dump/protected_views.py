@@ -2,7 +2,8 @@
 
 pg_dump saves no rows of a materialized view, and a restore refreshes it. If policies apply to its owner, that cannot
 reproduce it: they depend on the session that last refreshed it, and bypassing them could expose rows that it never had.
-COPY does not write to a materialized view, so the SQL marks it as a table within one transaction.
+COPY does not write to a materialized view, so the SQL loads a temporary table. A restore redirects those rows to the
+view (see load/search_path.py).
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 
 from matriarch.backup.postgresql.logical.fingerprint import USER_RELATION
 from matriarch.common.cancellation import StopFlag
-from matriarch.postgres.sql import literal, quote
+from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
 
 _VIEWS = f"""
@@ -38,7 +39,7 @@ _VIEWS = f"""
       AND pg_catalog.getdatabaseencoding() <> 'SQL_ASCII'  -- The rows are read as UTF-8.
     ORDER BY 1, 2
 """  # noqa: S608 - made of constants
-_SET_KIND = "UPDATE pg_catalog.pg_class SET relkind = '{}', relispopulated = true WHERE oid = {}::regclass;\n"
+_TABLE = "matriarch_view_rows"  # part of the stored format
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,9 +81,9 @@ async def copy_protected_views(
         # An owner's restore reads this comment, which has pg_dump's format.
         header = f"-- Name: {view.name}; Type: MATERIALIZED VIEW DATA; Schema: {view.schema}; Owner: {view.owner}"
         header = re.sub(r"[\r\n]", " ", header)
-        as_table, as_view = (_SET_KIND.format(kind, literal(view.identifier)) for kind in "rm")
-        await output(f"{restrict}SET client_encoding = 'UTF8';\n{header}\nBEGIN;\n{as_table}".encode())
-        await output(f"COPY {view.identifier} FROM stdin;\n".encode())
+        await output(f"{restrict}SET client_encoding = 'UTF8';\n{header}\n".encode())
+        await output(f"CREATE TEMPORARY TABLE {_TABLE} (LIKE {view.identifier});\n".encode())
+        await output(f"COPY pg_temp.{_TABLE} FROM stdin;\n".encode())
         await session.copy_from_query(f"TABLE {view.identifier}", output=output)
-        await output(f"\\.\n{as_view}COMMIT;\n{unrestrict}\n".encode())
+        await output(f"\\.\nDROP TABLE pg_temp.{_TABLE};\n{unrestrict}\n".encode())
     return size
