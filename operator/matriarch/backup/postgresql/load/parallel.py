@@ -143,7 +143,11 @@ class ParallelLoad:
             if not (errors := [report for report in reports if report.startswith("could")]):
                 raise
             failed = {report.split()[-1].encode() for report in reports if report.startswith("from")}
-            if "does not exist" in errors[0] and reports[-1] == f"errors ignored on restore: {len(failed)}":
+            if (
+                "does not exist" in errors[0]
+                and len(errors) == len(failed)
+                and reports[-1].startswith("errors ignored")
+            ):
                 return tuple(failed)
             raise _explained(errors[0][:600], part.database) from None
         return ()
