@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
@@ -40,3 +40,13 @@ async def in_thread(work: Callable[[], T], *, undo: Callable[[T], object] | None
         if undo is not None and not task.cancelled() and task.exception() is None:
             await asyncio.to_thread(undo, task.result())
         raise
+
+
+async def together(*work: Coroutine[Any, Any, T]) -> list[T]:
+    """Run coroutines concurrently. The first error cancels the others and is raised as it is."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(each) for each in work]
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return [task.result() for task in tasks]

@@ -19,7 +19,7 @@ from matriarch.move import load, target
 from matriarch.move.column_type import DATETIME_TYPES, ColumnType
 from matriarch.move.columns import convert_column
 from matriarch.move.conversion import converter_for
-from matriarch.move.copy_format import Checksum, encode_column, join_fields, join_lines
+from matriarch.move.copy_format import encode_column, join_fields, join_lines
 from matriarch.move.date_survey import DateSurvey
 from matriarch.move.findings import Findings, Key, Notice, Problem
 from matriarch.move.large_values import check_large_value, encode_large_row
@@ -28,6 +28,7 @@ from matriarch.move.source import Row, Source
 from matriarch.move.stored_values import find_changed
 from matriarch.move.target import TargetColumn, ValueDigest
 from matriarch.move.values import ConversionError, LargeValue, Value
+from matriarch.sql.rows import Checksum
 from matriarch.sql.server import Server, Session
 
 _BATCH_BYTES = 512 << 10  # A batch costs one round trip for each column that the server parses.

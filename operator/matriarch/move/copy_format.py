@@ -1,9 +1,8 @@
-"""Write rows in PostgreSQL's COPY text format, and compute checksums of that format. Pure."""
+"""Write rows in PostgreSQL's COPY text format. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import Any
 
 # Exactly the characters that COPY TO escapes, so that a row has the same bytes in both directions.
@@ -41,28 +40,3 @@ def join_fields(columns: Iterable[list[bytes]]) -> list[bytes]:
 
 def join_lines(lines: list[bytes]) -> bytes:
     return b"\n".join([*lines, b""])
-
-
-@dataclass(slots=True)
-class Checksum:
-    """The number of rows and the sum of their hashes, which does not depend on the order of the rows.
-
-    The hash is Python's 64-bit SipHash. Its key is random, so checksums are comparable only within one process.
-    """
-
-    rows: int = 0
-    total: int = 0
-    _partial_line: list[bytes] = field(default_factory=list, compare=False)
-
-    def update(self, data: bytes) -> None:
-        """Add COPY text, which may begin and end in the middle of a row."""
-        *lines, rest = data.split(b"\n")
-        if lines:
-            lines[0] = b"".join([*self._partial_line, lines[0]])
-            self._partial_line.clear()
-        self._partial_line.append(rest)
-        self.add_lines(lines)
-
-    def add_lines(self, lines: list[bytes]) -> None:
-        self.rows += len(lines)
-        self.total += sum(map(hash, lines))

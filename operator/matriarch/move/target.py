@@ -9,10 +9,11 @@ from dataclasses import dataclass
 import asyncpg
 
 from matriarch.move.column_type import ColumnType
-from matriarch.move.copy_format import Checksum
 from matriarch.move.values import ConversionError
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.copy import read_copy_text
 from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.rows import Checksum
 from matriarch.sql.server import Server, Session
 
 INPUT_ERRORS = (
@@ -183,14 +184,10 @@ async def read_checksum(
 ) -> Checksum:
     """Read every row of the table back, and return the checksum of `columns`, with `digests` for large values."""
     checksum = Checksum()
-
-    async def receive(data: bytes) -> None:
-        checksum.update(bytes(data))
-
     values = ", ".join(_value_or_digest(column, digests.get(column.name)) for column in columns)
     query = f"SELECT {values} FROM {table.own_rows}"  # noqa: S608
     async with all_rows_visible(session, [table.oid]):
-        await session.copy_from_query(query, output=receive)
+        await read_copy_text(session, query, checksum.update)
     return checksum
 
 

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from matriarch.online_import.catalog import GUARD, USER_RELATION, USER_SCHEMAS, USER_TABLE, names, user_object
 from matriarch.online_import.side import Side
 from matriarch.postgres.sql import literal
+from matriarch.sql.rows import row_hash
 from matriarch.sql.server import Session
 
 Description = dict[str, str]  # the hash of each object's definition, by kind and name
@@ -153,8 +154,7 @@ _DESCRIBE = f"""
     WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {USER_RELATION}
                        AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
 """ + " UNION ALL ".join(
-    f"""SELECT '{kind}', ({name})::text COLLATE "C", hashtextextended(ROW({definition})::text COLLATE "C", 0)::text
-        FROM {rows}"""
+    f"""SELECT '{kind}', ({name})::text COLLATE "C", {row_hash(definition)}::text FROM {rows}"""
     for kind, (name, definition, rows) in (_EXACT | _VERSION_DEPENDENT).items()
 )
 

@@ -11,11 +11,11 @@ import io
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Literal
 
 import asyncpg
 
 from matriarch.backup.postgresql.databases import format_names
+from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, schema
@@ -23,19 +23,18 @@ from matriarch.online_import.catalog import ImportedTable, names, read_tables
 from matriarch.online_import.model import DIFFERS
 from matriarch.online_import.replication import ReplicationLink, create_slot, drop_subscription, slot_lost, slot_usage
 from matriarch.online_import.roles import copy_roles
-from matriarch.online_import.side import together
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.application import (
     adopt_sql,
     application_settings,
 )
+from matriarch.sql.copy import copy_rows
 from matriarch.sql.server import Session
 
 BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
 _JOBS = 3
-_QUEUED_CHUNKS = 4
 _UNFINISHED = "SELECT name FROM matriarch_import.tables WHERE NOT copied"
 _FREE_SLOTS = "SELECT current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots"
 
@@ -161,30 +160,16 @@ async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapsho
 
 
 async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: ImportedTable) -> None:
-    queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
-    form: Literal["binary", "text"] = "binary" if table.binary else "text"
-    columns = table.columns or None
+    left = table.size  # Progress counts bytes on disk.
 
-    async def read() -> None:
-        await reader.copy_from_table(
-            table.name, schema_name=table.schema, columns=columns, format=form, output=queue.put
-        )
-        await queue.put(None)
+    async def count(chunk: bytes) -> None:
+        nonlocal left
+        run.tracker.count(counted := min(len(chunk), left))
+        left -= counted
 
-    async def chunks() -> AsyncIterator[bytes]:
-        left = table.size  # Progress counts bytes on disk.
-        while (chunk := await queue.get()) is not None:
-            run.tracker.count(counted := min(len(chunk), left))
-            left -= counted
-            yield chunk
-        run.tracker.count(left)
-
-    await together(
-        read(),
-        writer.copy_to_table(
-            table.name, schema_name=table.schema, columns=columns, format=form, freeze=True, source=chunks()
-        ),
-    )
+    name = table.schema, table.name
+    await copy_rows(reader, writer, name, table.columns, binary=table.binary, freeze=True, on_chunk=count)
+    run.tracker.count(left)
 
 
 async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequence[str]) -> None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import asyncpg
 
+from matriarch.common.cancellation import together
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
@@ -152,16 +153,6 @@ async def connect(name: SideName, server: Server) -> Side:
         session.terminate()
         raise
     return Side(name, replace(server, parameters={**server.parameters, **more}), session, **dict(facts))
-
-
-async def together(*work: Coroutine[Any, Any, T]) -> list[T]:
-    """Run coroutines concurrently. The first error cancels the others and is raised as it is."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(each) for each in work]
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None
-    return [task.result() for task in tasks]
 
 
 async def execute_secret(session: Session, statement: str) -> None:

@@ -11,13 +11,14 @@ import asyncio
 import contextlib
 import time
 
+from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused
 from matriarch.online_import import description, guard, initial_copy, schema
 from matriarch.online_import.catalog import read_tables, relations
 from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
 from matriarch.online_import.replication import ReplicationLink, create_slot
 from matriarch.online_import.roles import copy_roles
-from matriarch.online_import.side import DRIVER_ERRORS, Side, together
+from matriarch.online_import.side import DRIVER_ERRORS, Side
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.online_import.verify import compare_schemas, require_equal, verify
 from matriarch.postgres.sql import literal

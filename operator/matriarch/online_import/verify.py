@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from matriarch.backup.postgresql.databases import format_names
-from matriarch.backup.postgresql.logical.fingerprint import DumpedTable, hash_table
+from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
@@ -18,9 +18,10 @@ from matriarch.online_import.catalog import ImportedTable, read_tables
 from matriarch.online_import.initial_copy import BEGIN_SNAPSHOT
 from matriarch.online_import.model import DIFFERS, Verification
 from matriarch.online_import.replication import ReplicationLink
-from matriarch.online_import.side import Side, together
+from matriarch.online_import.side import Side
 from matriarch.online_import.state import ImportRun
-from matriarch.postgres.sql import literal
+from matriarch.postgres.sql import literal, quote_list
+from matriarch.sql.rows import RowsDigest, hash_rows
 from matriarch.sql.server import Session
 
 _ROUNDS = 5
@@ -81,9 +82,9 @@ async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tupl
                     again.append(table)
                     continue
                 if ours != theirs:
-                    counts = f"{ours[0]:,} on the {run.live.name}, {theirs[0]:,} on the {run.follower.name}"
+                    counts = f"{ours.rows:,} on the {run.live.name}, {theirs.rows:,} on the {run.follower.name}"
                     found.append(f"table {table}: the rows differ ({counts})")
-                rows += ours[0]
+                rows += ours.rows
                 run.tracker.tables_done += 1
                 run.tracker.count(table.size)
         if not (tables := again):
@@ -111,9 +112,9 @@ async def _take_snapshots(run: ImportRun, live: Session, follower: Session) -> N
         await blocker.execute("ROLLBACK")
 
 
-async def _hash(session: Session, table: ImportedTable) -> tuple[int, str | None] | None:
+async def _hash(session: Session, table: ImportedTable) -> RowsDigest | None:
     """Return the row count and hash, or None if the table was truncated or rewritten after the snapshot."""
-    hashed = await hash_table(session, DumpedTable(table.schema, table.name, tuple(table.columns), unlogged=False))
+    hashed = await hash_rows(session, quote_list(table.columns), f"ONLY {table.identifier}")
     rewritten = await session.fetchval(_REWRITTEN, table.identifier)
     await session.execute("ROLLBACK TO unlocked")  # Holding one table's lock at a time cannot cause a deadlock.
-    return None if rewritten else (hashed.rows, hashed.hash)
+    return None if rewritten else hashed

@@ -15,6 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.sql import literal
+from matriarch.sql.rows import row_hash
 from matriarch.sql.server import Session
 from matriarch.undo import catalog
 from matriarch.undo.catalog import Column, Relation, cannot_undo
@@ -200,8 +201,8 @@ def _in_blocks(select: str, table: str, blocks: BlockSet) -> str:
 
 async def _digests(session: Session, name: str, blocks: BlockSet) -> set[tuple[str, int]]:
     """Return a digest for each permanent object in these blocks of a catalog."""
-    rows = _in_blocks(f"{_OBJECT_NAMES.get(name, literal(name))} AS name, ROW(t.*)::text AS body", name, blocks)
-    query = f"SELECT name, sum(hashtextextended(body, 0)) FROM ({rows}) WHERE name IS NOT NULL GROUP BY name"
+    rows = _in_blocks(f"{_OBJECT_NAMES.get(name, literal(name))} AS name, {row_hash('t.*')} AS hash", name, blocks)
+    query = f"SELECT name, sum(hash) FROM ({rows}) WHERE name IS NOT NULL GROUP BY name"
     return {(row[0], row[1]) for row in await session.fetch(query)}
 
 

@@ -3,7 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.move.copy_format import Checksum, encode_rows
+from matriarch.move.copy_format import encode_rows
+from matriarch.sql.rows import Checksum
 
 VALUES = st.none() | st.text("a\\N.\t\n\r\b\f\vé🐘", max_size=4)
 ROWS = st.lists(st.tuples(VALUES, VALUES), min_size=1, max_size=5)

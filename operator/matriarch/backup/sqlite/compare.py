@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,12 +15,13 @@ from matriarch.postgres.sql import quote
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.rows import RowSum, exact_values
 
 
 @dataclass(frozen=True, slots=True)
 class _Contents:
     schema: dict[str, str]  # the definition of each object, by type and name
-    tables: dict[str, tuple[int, int]]  # each table's row count, and a hash of its rows that ignores their order
+    tables: dict[str, RowSum]
 
 
 def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressTracker, stop: StopFlag) -> list[str]:
@@ -41,7 +41,7 @@ def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressT
         elif live.schema[name] != stored.schema[name]:
             differences.append(f"{name} has another definition")
     for name in sorted(live.tables.keys() & stored.tables.keys()):
-        rows, stored_rows = live.tables[name][0], stored.tables[name][0]
+        rows, stored_rows = live.tables[name].rows, stored.tables[name].rows
         if rows != stored_rows:
             differences.append(f"table {name} has {rows} rows, but the backup has {stored_rows}")
         elif live.tables[name] != stored.tables[name]:
@@ -63,12 +63,9 @@ def _read_contents(connection: apsw.Connection, tracker: ProgressTracker) -> _Co
     return _Contents({f"{kind} {name}": sql for kind, name, sql, _ in objects}, tables)
 
 
-def _hash_table(connection: apsw.Connection, table: str) -> tuple[int, int]:
+def _hash_table(connection: apsw.Connection, table: str) -> RowSum:
     columns = [quote(name) for (name,) in connection.execute("SELECT name FROM pragma_table_info(?)", (table,))]
-    # Text is read in hex, because SQLite accepts text that is not valid UTF-8.
-    values = ", ".join(f"iif(typeof({c}) = 'text', hex({c}), {c})" for c in columns)
-    rows = total = 0
-    for row in connection.execute(f"SELECT {values} FROM {quote(table)} NOT INDEXED"):  # noqa: S608
-        rows += 1
-        total += int.from_bytes(hashlib.blake2b(repr(row).encode(), digest_size=16).digest())
-    return rows, total
+    checksum = RowSum()
+    for row in connection.execute(f"SELECT {exact_values(columns)} FROM {quote(table)} NOT INDEXED"):  # noqa: S608
+        checksum.add(row)
+    return checksum

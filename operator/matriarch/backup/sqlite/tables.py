@@ -7,7 +7,6 @@ Values never leave SQLite, which keeps their storage classes and any invalid UTF
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import re
 import shutil
 import time
@@ -32,6 +31,7 @@ from matriarch.repository import failed_checks
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite.database import open_database, translate_errors
+from matriarch.sql.sqlite.rows import RowSum, exact_values
 
 # ruff: noqa: S608 - every interpolated name is quoted
 
@@ -52,12 +52,9 @@ class _Layout:
     without_rowid: bool
 
 
-@dataclass(frozen=True, slots=True)
-class _Batch:
-    rows: int
-    last_rowid: int
-    size: int
-    digest: bytes
+@dataclass(slots=True)
+class _Batch(RowSum):
+    last_rowid: int = 0
 
 
 def restore_tables(
@@ -173,17 +170,15 @@ class _TableCopier:
         return rows
 
     def _read_batch(self, table: str, layout: _Layout, first: int) -> _Batch:
-        values = ", ".join(f"iif(typeof({column}) = 'text', hex({column}), {column})" for column in layout.columns)
+        values, batch = exact_values(layout.columns), _Batch()
         query = f"SELECT {layout.rowid}, {values} FROM {table} WHERE {layout.rowid} >= ? ORDER BY 1"
-        digest, rows, last, length = hashlib.sha256(), 0, first, 0
         with contextlib.closing(self.connection.execute(query, (first,))) as cursor:
             for row in cursor:
-                text = repr(row).encode()
-                digest.update(text)
-                rows, last, length = rows + 1, row[0], length + len(text)
-                if length >= BATCH_BYTES:
+                batch.add(row)
+                batch.last_rowid = row[0]
+                if batch.size >= BATCH_BYTES:
                     break
-        return _Batch(rows, last, length, digest.digest())
+        return batch
 
     def _check_free_space(self, needed: int) -> None:
         reusable = self.connection.pragma("freelist_count") * self.connection.pragma("page_size")

@@ -14,6 +14,7 @@ from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.drivers.base import Table
 from matriarch.postgres.sql import quote
 from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.rows import text_hash
 from matriarch.sql.server import Session
 
 _VALUES_PER_FETCH = 20_000
@@ -96,7 +97,7 @@ class PostgresValueReader:
         texts = ", ".join(f"{quote(column.name)}::text AS c{index}" for index, column in enumerate(table.columns))
         values = [
             f"CASE WHEN length(c{n}) <= {2 * PREFIX_LENGTH} THEN c{n} ELSE left(c{n}, {PREFIX_LENGTH}) "
-            f"|| '{DIGEST_MARK}' || length(c{n}) || ':' || hashtextextended(c{n} COLLATE \"C\", 0) END"
+            f"|| '{DIGEST_MARK}' || length(c{n}) || ':' || {text_hash(f'c{n}')} END"
             for n in range(len(table.columns))
         ]
         query = f"SELECT {', '.join(values)} FROM (SELECT {texts} FROM {table.sql_name} OFFSET 0) texts"

@@ -11,6 +11,7 @@ import asyncpg
 
 from matriarch.jobs.topology_spec import Member
 from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.rows import text_hash
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 
@@ -28,7 +29,7 @@ _SETTINGS = """
 """
 _ROW = "format('%s', t.*)"  # A cast to text could be a function of the table's owner.
 _DIGEST = f"""
-    SELECT count(*), sum(hashtextextended(r, 0)), max(octet_length(r)) FROM (SELECT {_ROW} r FROM {{}} t OFFSET 0) s
+    SELECT count(*), sum({text_hash("r")}), max(octet_length(r)) FROM (SELECT {_ROW} r FROM {{}} t OFFSET 0) s
 """  # noqa: S608
 _COLUMNS = """
     SELECT attrelid, string_agg(quote_ident(attname), ', ') FROM pg_attribute

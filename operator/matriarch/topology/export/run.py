@@ -7,8 +7,7 @@ and must equal what the target stored.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 
@@ -20,19 +19,19 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.move import load
-from matriarch.move.copy_format import Checksum
 from matriarch.move.plan import HISTORY_TABLES
 from matriarch.move.target import TargetTable, has_rows
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
+from matriarch.sql.copy import copy_rows, read_copy_text, transfer_encoding
 from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.rows import Checksum
 from matriarch.sql.server import Server, Session
 from matriarch.topology.export import rules
 from matriarch.topology.export.catalog import Catalog, read_catalog
 
 REFUSED = "ExportRefused"
 
-_QUEUED_CHUNKS = 8
 _ALLOW_FOREIGN_TABLES = set_sql({RESTRICTED_KINDS: "view"})
 _ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""})
 _MATERIALIZED_VIEWS = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' ORDER BY c.oid"
@@ -112,25 +111,14 @@ def _select(table: TargetTable) -> str:
 
 
 async def _copy(source: Session, target: Session, table: TargetTable, tracker: ProgressTracker) -> None:
-    queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
+    rows = 0
 
-    async def read() -> None:
-        await source.copy_from_query(_select(table), output=lambda chunk: queue.put(bytes(chunk)))
-        await queue.put(None)
+    async def count(chunk: bytes) -> None:
+        nonlocal rows
+        rows += chunk.count(b"\n")
+        tracker.note = f"{table.name}, {rows:,} rows"
 
-    async def chunks() -> AsyncIterator[bytes]:
-        rows = 0
-        while (chunk := await queue.get()) is not None:
-            rows += chunk.count(b"\n")
-            tracker.note = f"{table.name}, {rows:,} rows"
-            yield chunk
-
-    try:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(read())
-            await target.copy_to_table(table.name, schema_name=table.schema, columns=_columns(table), source=chunks())
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None
+    await copy_rows(source, target, (table.schema, table.name), _columns(table), query=_select(table), on_chunk=count)
 
 
 async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: Catalog) -> None:
@@ -147,12 +135,12 @@ async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: C
 async def _verify(
     sources: Sequence[tuple[Session, Catalog]], target: Session, tables: Sequence[TargetTable], tracker: ProgressTracker
 ) -> dict[str, int]:
-    rows = {}
+    rows, encoding = {}, transfer_encoding(sources[0][0], target)
     for table in tables:
         tracker.note = table.name
-        stored = await _checksum(target, table)
+        stored = await _checksum(target, table, encoding)
         for number, (source, catalog) in enumerate(sources):
-            if await _checksum(source, catalog.tables[table.identifier]) != stored:
+            if await _checksum(source, catalog.tables[table.identifier], encoding) != stored:
                 advice = ", and make the writers equal with `matriarch writers repair`" if number else ""
                 raise Refused(
                     f"The copy of {table.identifier} differs from source {number + 1}, so it was rolled back. Stop "
@@ -163,13 +151,9 @@ async def _verify(
     return rows
 
 
-async def _checksum(session: Session, table: TargetTable) -> Checksum:
+async def _checksum(session: Session, table: TargetTable, encoding: str) -> Checksum:
     checksum = Checksum()
-
-    async def receive(data: bytes) -> None:
-        checksum.update(bytes(data))
-
-    await session.copy_from_query(_select(table), output=receive)
+    await read_copy_text(session, _select(table), checksum.update, encoding)
     return checksum
 
 

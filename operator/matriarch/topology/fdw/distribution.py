@@ -16,6 +16,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.rows import hash_rows
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import ddl, foreign_keys
@@ -38,7 +39,6 @@ FROM pg_depend JOIN pg_class s ON s.oid = objid JOIN pg_sequence ON seqrelid = o
 JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
 WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1
 """
-_CHECKSUM = """SELECT count(*), sum(hashtextextended(ROW(t.*)::text COLLATE "C", 0)) FROM {} t"""
 
 
 async def distribute(session: Connection, members: Members, progress: Callable[[str], None]) -> None:
@@ -168,8 +168,8 @@ async def _copy_rows(session: Connection, table: Template, placement: Mapping[in
     await session.execute(
         f"INSERT INTO {table.router} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} FROM {template}"  # noqa: S608
     )
-    (original,), (copy,) = [await session.fetch(_CHECKSUM.format(name)) for name in (template, table.router)]
+    original, copy = [await hash_rows(session, "t.*", f"{name} t") for name in (template, table.router)]
     if original != copy:
-        raise _refusal(f"The {copy[0]} copied rows of {table.name} differ from its {original[0]} original rows.")
+        raise _refusal(f"The {copy.rows} copied rows of {table.name} differ from its {original.rows} original rows.")
     await session.execute(";".join(afterwards))
-    return int(copy[0])
+    return copy.rows

@@ -19,13 +19,10 @@ from dataclasses import dataclass, replace
 import asyncpg
 
 from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
-from matriarch.postgres.sql import quote
+from matriarch.postgres.sql import quote, quote_list
 from matriarch.repository.manifest_body import LargeObjects, Sequence, Table
+from matriarch.sql.rows import combine_hashes, hash_rows
 from matriarch.sql.server import Session
-
-_MOD = 1 << 64
-# Each half has its own seed. Hash partitioning uses hashtextextended, so its results are stable across versions.
-_HALVES = "sum(pg_catalog.hashtextextended(t, 0)), sum(pg_catalog.hashtextextended(t, 7046029254386353131))"
 
 LARGEST_WHOLE = 64 << 20
 """Size in bytes of the biggest large object that the server hashes in one piece.
@@ -192,19 +189,13 @@ async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[
 
 
 async def hash_table(session: Session, table: DumpedTable) -> Table:
-    columns = ", ".join(quote(c) for c in table.columns)
-    text = f"SELECT ROW({columns})::text AS t FROM ONLY {table.identifier}"  # noqa: S608 - quoted identifiers
-    (row,) = await session.fetch(f"SELECT count(*), {_HALVES} FROM ({text}) AS rows")  # noqa: S608 - as above
-    return Table(schema=table.schema, name=table.name, rows=row[0], hash=_digest(row[1], row[2]))
+    digest = await hash_rows(session, quote_list(table.columns), f"ONLY {table.identifier}")
+    return Table(schema=table.schema, name=table.name, rows=digest.rows, hash=digest.hash)
 
 
 async def measure_table(session: Session, wanted: Table, there: DumpedTable) -> Table:
     """Compute the row count and hash of table `there` with the method that was used for `wanted`."""
     return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
-
-
-def _digest(low: int | None, high: int | None) -> str:
-    return f"{int(low or 0) % _MOD:016x}{int(high or 0) % _MOD:016x}"
 
 
 async def read_sequences(
@@ -269,7 +260,7 @@ async def read_large_objects(session: Session) -> LargeObjects:
     """Count and hash the large objects. Hash in pieces only if one is big, as older releases cannot read that form."""
     count = await session.fetchval("SELECT count(*) FROM pg_catalog.pg_largeobject_metadata")
     if count == 0:
-        return LargeObjects(count=0, hash=_digest(0, 0))
+        return LargeObjects(count=0, hash=combine_hashes())
     try:
         async with session.transaction():  # Use a savepoint, so that a permission error does not abort the snapshot.
             big = await session.fetchval(
@@ -284,18 +275,18 @@ async def read_large_objects(session: Session) -> LargeObjects:
 
 async def _hash_large_objects(session: Session, piece: int | None) -> str:
     """Hash all large objects, in pieces of `piece` bytes as in the manifest, or whole if it is None."""
-    objects = "SELECT ROW(oid, pg_catalog.lo_get(oid))::text AS t FROM pg_catalog.pg_largeobject_metadata"
+    values, objects = "oid, pg_catalog.lo_get(oid)", "pg_catalog.pg_largeobject_metadata"
     if piece is not None:
         # An empty object has one piece too. Reading by offset fills holes, which a restore does not preserve.
-        objects = f"""
+        values = f"oid, at, pg_catalog.lo_get(oid, at, {piece})"
+        objects = f"""(
             WITH RECURSIVE pieces(oid, at) AS (
                 SELECT oid, 0::bigint FROM pg_catalog.pg_largeobject_metadata
                 UNION ALL
                 SELECT oid, at + {piece} FROM pieces WHERE length(pg_catalog.lo_get(oid, at + {piece}, 1)) > 0)
-            SELECT ROW(oid, at, pg_catalog.lo_get(oid, at, {piece}))::text AS t FROM pieces
+            TABLE pieces) pieces
         """  # noqa: S608 - a number
-    (row,) = await session.fetch(f"SELECT {_HALVES} FROM ({objects}) AS objects")  # noqa: S608 - constants
-    return _digest(row[0], row[1])
+    return (await hash_rows(session, values, objects)).hash
 
 
 async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list[Difference]:
@@ -368,8 +359,7 @@ async def compare(
 
 def _combine_tables(one: Table, other: Table) -> Table:
     """Combine the row counts and hashes of two tables."""
-    low, high = (sum(int(t.hash[half], 16) for t in (one, other)) for half in (slice(16), slice(16, 32)))
-    return replace(one, rows=one.rows + other.rows, hash=_digest(low, high))
+    return replace(one, rows=one.rows + other.rows, hash=combine_hashes(one.hash, other.hash))
 
 
 def _compare_rows(label: str, wanted: Table, actual: Table) -> list[Difference]:

@@ -7,7 +7,7 @@ and takes no lock on one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
@@ -22,9 +22,9 @@ from matriarch.decide.restore.table_names import TableName, copy_comment, copy_n
 from matriarch.jobs.live_spec import RestoredTable
 from matriarch.jobs.spec import TablesTask
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.copy import copy_rows, read_copy_text, transfer_encoding
 from matriarch.sql.server import Session
 
-_QUEUED_CHUNKS = 8
 _EXISTING = """
     SELECT relname, coalesce(obj_description(c.oid, 'pg_class'), '')
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname = ANY ($2::text[])
@@ -128,34 +128,16 @@ class TableTransfer:
 
     async def _fill(self, copy: _Copy) -> int:
         """Stream the rows, read them back, and return their number. Raises Corrupt if they differ."""
-        encoding = await self.source.fetchval("SHOW server_encoding")  # SQL_ASCII need not be valid UTF-8
         sent, stored = RowChecksum(), RowChecksum()
-        queue: asyncio.Queue[bytes | None] = asyncio.Queue(_QUEUED_CHUNKS)
 
-        async def read() -> None:
-            await self.source.copy_from_query(copy.source_query, output=queue.put, encoding=encoding)
-            await queue.put(None)
+        async def count(chunk: bytes) -> None:
+            self.stop.check()
+            sent.update(chunk)
+            await asyncio.to_thread(self.tracker.add, len(chunk))
 
-        async def chunks() -> AsyncIterator[bytes]:
-            while (chunk := await queue.get()) is not None:
-                self.stop.check()
-                sent.update(chunk)
-                await asyncio.to_thread(self.tracker.add, len(chunk))
-                yield chunk
-
-        async def read_back(chunk: bytes) -> None:
-            stored.update(chunk)
-
-        write = self.live.copy_to_table(
-            copy.name.name, schema_name=copy.name.schema, source=chunks(), encoding=encoding
-        )
-        try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(read())
-                group.create_task(write)
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
-        await self.live.copy_from_query(copy.select_from(copy.name.sql), output=read_back, encoding=encoding)
+        columns, encoding = [column.name for column in copy.columns], transfer_encoding(self.source, self.live)
+        await copy_rows(self.source, self.live, copy.name, columns, query=copy.source_query, on_chunk=count)
+        await read_copy_text(self.live, copy.select_from(copy.name.sql), stored.update, encoding)
         if (stored.rows, stored.digest()) != (sent.rows, sent.digest()):
             raise Corrupt(
                 f"The copy of {copy.source.name.sql} has another checksum than the backup ({stored.rows} of "

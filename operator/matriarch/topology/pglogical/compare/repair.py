@@ -8,11 +8,10 @@ every writer either repaired or unchanged, and can run again.
 from __future__ import annotations
 
 import logging
-import tempfile
 from collections.abc import Mapping, Sequence
-from typing import BinaryIO, cast
 
 from matriarch.common.errors import Refused
+from matriarch.sql.copy import copy_rows
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical.compare.rows import await_delivery, differing_rows
@@ -20,8 +19,6 @@ from matriarch.topology.pglogical.compare.tables import Table, read_tables
 from matriarch.topology.pglogical.pause import ORIGIN, replace_lost_links, stop_writes
 
 log = logging.getLogger(__name__)
-
-_IN_MEMORY = 8 << 20  # bytes of copied rows; more go to a temporary file
 
 
 async def repair(members: Members, sessions: Mapping[str, Connection], source: str) -> int:
@@ -69,9 +66,6 @@ async def _repair_table(source: Connection, target: Connection, table: Table) ->
         return 0
     log.info("table %s: replacing %d rows", table.label, changed)
     async for batch in differing_rows([source, target], table):
-        with cast("BinaryIO", tempfile.SpooledTemporaryFile(_IN_MEMORY)) as rows:
-            query = f"SELECT {table.column_list} FROM {table.sql} WHERE {table.among(batch)}"
-            await source.copy_from_query(query, output=rows)
-            rows.seek(0)
-            await target.copy_to_table(table.name, schema_name=table.schema, columns=table.columns, source=rows)
+        query = f"SELECT {table.column_list} FROM {table.sql} WHERE {table.among(batch)}"
+        await copy_rows(source, target, (table.schema, table.name), table.columns, query=query)
     return changed

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.rows import row_hash
 from matriarch.sql.sessions import Connection
 
 Key: TypeAlias = tuple[str, ...]  # the values of a row's key, as text
@@ -79,7 +80,7 @@ class Table:
 
     @property
     def row_hash(self) -> str:
-        return f"hashtextextended(ROW({self.column_list})::text, 0)"
+        return row_hash(self.column_list)
 
     def between(self, after: Key | None, last: Key | None) -> str:
         """Return the condition for a range of keys. None leaves that end open."""
@@ -121,7 +122,7 @@ async def read_foreign_keys(session: Connection) -> list[ForeignKey]:
         ForeignKey(
             _label(schema, table),
             name,
-            f"SELECT md5(ROW({columns})::text), count(*) FROM {child} child WHERE num_nulls({columns}) = 0"  # noqa: S608
+            f"SELECT {row_hash(columns)}, count(*) FROM {child} child WHERE num_nulls({columns}) = 0"  # noqa: S608
             f" AND NOT EXISTS (SELECT FROM {parent} parent WHERE {condition}) GROUP BY 1 ORDER BY 1",
         )
         for schema, table, name, child, parent, columns, condition in await session.fetch(_FOREIGN_KEYS)

@@ -6,16 +6,17 @@ Rows are grouped by their hash, so a table needs no key, and a few differing row
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
 from matriarch.migrations.drivers.base import StepError
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.postgres.sql import quote
+from matriarch.postgres.sql import quote_list
+from matriarch.sql.copy import copy_rows
 from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.rows import row_hash
 from matriarch.sql.server import Session
 
 log = logging.getLogger(__name__)
@@ -28,7 +29,7 @@ SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex; SET LOCAL xmlopt
 """
 """Makes the text of values exact, whatever the migration has set."""
 
-_HASH = "hashtextextended(ROW(t.*)::text, 0)"
+_HASH = row_hash("t.*")
 _MASK = 4095
 _TABLE = """
 SELECT id::oid, schema, name, ARRAY(SELECT attname::text FROM pg_attribute
@@ -72,26 +73,7 @@ async def copy_buckets(source: Session, target: Session, table: str, expected: B
     enable = "".join(f"ALTER TABLE ONLY {table} ENABLE {mode} {what};" for what, mode in firing)
     async with all_rows_visible(source, [await source.fetchval(_TABLE, table)]), all_rows_visible(target, [oid]):
         await target.execute(f"{disable} SELECT matriarch.copy_mode(true); DELETE {selection}")
-        await _stream(source, f"SELECT {', '.join(map(quote, columns))} {selection}", target, schema, name, columns)
+        await copy_rows(source, target, (schema, name), columns, query=f"SELECT {quote_list(columns)} {selection}")
         await target.execute(f"SELECT matriarch.copy_mode(false); {enable}")
     if await read_buckets(target, table) != expected:
         raise StepError(MigrationReason.DATABASE_REFUSED, f"The rows of {table} still differ after they were copied")
-
-
-async def _stream(source: Session, query: str, target: Session, schema: str, table: str, columns: list[str]) -> None:
-    chunks: asyncio.Queue[bytes] = asyncio.Queue(maxsize=8)
-
-    async def send() -> None:
-        await source.copy_from_query(query, output=chunks.put)
-        await chunks.put(b"")
-
-    async def receive() -> AsyncIterator[bytes]:
-        while chunk := await chunks.get():
-            yield chunk
-
-    try:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(send())
-            await target.copy_to_table(table, schema_name=schema, columns=columns, source=receive())
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None
