@@ -6,9 +6,10 @@ from collections.abc import Sequence
 
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import read_tables
-from matriarch.online_import.replication import drop_publication, drop_subscription, link_name
+from matriarch.online_import.replication import drop_publication, link_name
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State, write_state
+from matriarch.sql.replication import drop_subscription
 
 _IDENTITIES = {"d": "DEFAULT", "n": "NOTHING", "f": "FULL"}
 
@@ -18,7 +19,7 @@ async def clean_up(sides: Sequence[Side], state: State, timeout: float) -> None:
     for side in sides:
         await write_state(side, state)
     for side in sides:
-        await drop_subscription(side, link_name(state, "source" if side.name == "target" else "target"))
+        await drop_subscription(side.session, link_name(state, "source" if side.name == "target" else "target"))
     for side in sides:
         await drop_publication(side, state)
     for side in sides:

@@ -21,7 +21,7 @@ from matriarch.common.reasons import Reason
 from matriarch.online_import import description, schema
 from matriarch.online_import.catalog import ImportedTable, names, read_tables
 from matriarch.online_import.model import DIFFERS
-from matriarch.online_import.replication import ReplicationLink, create_slot, drop_subscription, slot_lost, slot_usage
+from matriarch.online_import.replication import ReplicationLink, create_slot, slot_lost, slot_usage
 from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
@@ -30,6 +30,7 @@ from matriarch.sql.application import (
     application_settings,
 )
 from matriarch.sql.copy import copy_rows
+from matriarch.sql.replication import drop_subscription
 from matriarch.sql.server import Session
 
 BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
@@ -62,7 +63,7 @@ async def copy_from_start(run: ImportRun) -> None:
     if not state.offline:
         await link.publish([])
         await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
-        await drop_subscription(target, link.name)
+        await drop_subscription(target.session, link.name)
         await _set_replica_identities(run, tables)
         await link.publish(table.identifier for table in tables)
     digest = description.digest(await description.describe(source, state.renamed_roles))

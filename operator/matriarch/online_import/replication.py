@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import secrets
 import time
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.online_import.catalog import names, relations
+from matriarch.online_import.catalog import relations
 from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql import replication
+from matriarch.sql.replication import SENDER_OPTIONS, LogicalSlot
 from matriarch.sql.server import Server, Session
 
 OWNER_CANNOT_APPLY = """
@@ -28,24 +28,7 @@ OWNER_CANNOT_APPLY = """
 """
 """SQL condition: changes to table `c` can be applied only as a superuser."""
 
-# The publisher prints values with its session's settings, which a role or a database may have changed.
-_SENDER_OPTIONS = (
-    "-c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3 -c row_security=off -c statement_timeout=0 "
-    "-c idle_in_transaction_session_timeout=0 -c lock_timeout=0 -c role=none -c default_transaction_read_only=off"
-)
 _SUBSCRIPTION = "SELECT DISTINCT subid FROM pg_stat_subscription WHERE subname = $1"
-_SLOT = """
-    SELECT active, (pg_current_wal_lsn() - confirmed_flush_lsn)::bigint, (pg_current_wal_lsn() - restart_lsn)::bigint
-    FROM pg_replication_slots s WHERE slot_name = $1 AND wal_status <> 'lost' AND confirmed_flush_lsn IS NOT NULL
-    AND to_jsonb(s) ->> 'invalidation_reason' IS NULL
-"""
-
-
-@dataclass(frozen=True, slots=True)
-class SlotUsage:
-    active: bool
-    lag_bytes: int
-    retained_bytes: int
 
 
 def link_name(state: State, publisher: SideName) -> str:
@@ -73,7 +56,7 @@ class ReplicationLink:
     async def publish(self, tables: Iterable[str]) -> None:
         """Make the publication list exactly these tables, and the marker."""
         session, name = self.publisher.session, quote(self.name)
-        if not await session.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", self.name):
+        if not await replication.has_publication(session, self.name):
             await session.execute(f"CREATE PUBLICATION {name} FOR TABLE matriarch_import.marker")
         desired, present = set(tables), await self.published()
         for table in sorted(desired ^ present):  # One lock at a time cannot deadlock with the application.
@@ -92,7 +75,7 @@ class ReplicationLink:
             as_superuser = bool(await relations(self.publisher.session, OWNER_CANNOT_APPLY))
             options += f", streaming = off, run_as_owner = {as_superuser}"
             options += ", origin = none" if subscriber.name == "source" else ""
-        conninfo = f"connect_timeout=10 {self._conninfo or _conninfo(self.publisher)} options='{_SENDER_OPTIONS}'"
+        conninfo = f"connect_timeout=10 {self._conninfo or _conninfo(self.publisher)} options='{SENDER_OPTIONS}'"
         name = quote(self.name)
         try:
             await execute_secret(
@@ -161,10 +144,7 @@ class ReplicationLink:
                 raise self.stalled()
 
     async def errors(self) -> int:
-        if self.subscriber.major < 15:
-            return 0
-        query = "SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1"
-        return int(await self.subscriber.session.fetchval(query, self.name) or 0)
+        return await replication.count_subscription_errors(self.subscriber.session, self.name)
 
     def stalled(self) -> Refused:
         return Refused(
@@ -174,7 +154,7 @@ class ReplicationLink:
         )
 
     async def drop(self) -> None:
-        await drop_subscription(self.subscriber, self.name)
+        await replication.drop_subscription(self.subscriber.session, self.name)
         await drop_publication(self.publisher, self._state)
 
 
@@ -186,40 +166,25 @@ def _conninfo(side: Side) -> str:
     return f"{conninfo_of(side.server)} {render_conninfo({'user': side.login})}"
 
 
-async def slot_usage(publisher: Side, name: str) -> SlotUsage | None:
+async def slot_usage(publisher: Side, name: str) -> LogicalSlot | None:
     """Return None unless the slot exists and is usable."""
-    row = await publisher.session.fetchrow(_SLOT, name)
-    return SlotUsage(*row) if row else None
-
-
-async def drop_subscription(side: Side, name: str) -> None:
-    """Drop a subscription, also if its publisher is unreachable."""
-    if await side.session.fetchval(_SUBSCRIPTION, name) is not None:
-        for statement in ("ALTER {} DISABLE", "ALTER {} SET (slot_name = NONE)", "DROP {}"):
-            await side.session.execute(statement.format(f"SUBSCRIPTION {quote(name)}"))
+    slot = await replication.read_slot(publisher.session, name)
+    return slot if slot and slot.is_ready and not slot.is_lost else None
 
 
 async def drop_slots(side: Side, state: State) -> None:
     """Drop the slot that this side publishes through, and those of unfinished table synchronizations."""
-    slots = """FROM pg_replication_slots WHERE database = current_database()
-               AND (slot_name = $1 OR slot_name LIKE $2)"""
-    arguments = link_name(state, side.name), state.sync_slots if side.name == "source" else None
-    for _ in range(200):
-        if not await names(side.session, f"SELECT slot_name {slots}", *arguments):
-            return
-        with contextlib.suppress(asyncpg.InsufficientPrivilegeError):  # Another login's sender exits by itself.
-            await side.session.execute(f"SELECT pg_terminate_backend(active_pid) {slots}", *arguments)
-        await asyncio.sleep(0.02)
-        with contextlib.suppress(asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):
-            await side.session.execute(f"SELECT pg_drop_replication_slot(slot_name) {slots}", *arguments)
-    raise Unavailable(f"The slot {arguments[0]} on the {side.name} is still in use. Try again.", reason=STALLED)
+    slots = "database = current_database() AND (slot_name = $1 OR slot_name LIKE $2)"
+    name = link_name(state, side.name)
+    try:
+        await replication.drop_slots(side.session, slots, name, state.sync_slots if side.name == "source" else None)
+    except asyncpg.ObjectInUseError:
+        raise Unavailable(f"The slot {name} on the {side.name} is still in use. Try again.", reason=STALLED) from None
 
 
 async def drop_publication(side: Side, state: State) -> None:
     await drop_slots(side, state)
-    name = link_name(state, side.name)
-    if await side.session.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", name):
-        await side.session.execute(f"DROP PUBLICATION {quote(name)}")
+    await replication.drop_publication(side.session, link_name(state, side.name))
 
 
 async def create_slot(run: ImportRun, side: Side, session: Session, statement: str) -> None:

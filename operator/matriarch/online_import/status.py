@@ -43,7 +43,7 @@ async def read_status(run: ImportRun) -> ImportStatus:
     can_return = state.live == "source" or not problems
     if should_replicate and slot is None:
         problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
-    elif should_replicate and slot and not slot.active:
+    elif should_replicate and slot and not slot.active_pid:
         message = f"The {run.follower.name} is not receiving changes."
         problems.append(Finding("warning", STALLED, message, "If this lasts, see its server log and run `verify`."))
     if state.phase == Phase.FOLLOWING and state.timeline != await timeline(run.target):
@@ -59,7 +59,7 @@ async def read_status(run: ImportRun) -> ImportStatus:
         writable=writable,
         tables=tables,
         seconds_left=int(max(time.time() - state.copy_started, 0) * left / done) if done and left else None,
-        replicating=bool(slot and slot.active),
+        replicating=bool(slot and slot.active_pid),
         lag_bytes=max(slot.lag_bytes, 0) if slot else None,
         retained_bytes=slot.retained_bytes if slot else None,
         rollback_available=state.rollback and slot is not None and can_return,

@@ -1,43 +1,23 @@
-"""Manage the publication, the logins and the slot of a SearchIndex. Only `read_slot` works without a superuser."""
+"""Manage the publication, the logins and the slot of a SearchIndex, as a superuser."""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 
 import asyncpg
 
 from matriarch.postgres.sql import literal, quote
 from matriarch.search.config import Source
 from matriarch.search.table import read_table
+from matriarch.sql.replication import drop_publication, drop_slot
 from matriarch.sql.sessions import Connection
 
-_SLOT = """
-SELECT active_pid, invalidation_reason IS NOT NULL AS is_lost, database = current_database() AS is_local,
-       coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::bigint AS lag_bytes,
-       coalesce(pg_current_wal_lsn() - restart_lsn, 0)::bigint AS retained_bytes
-  FROM pg_replication_slots WHERE slot_name = $1
-"""
 _INSTALLED = """
 SELECT obj_description(p.oid, 'pg_publication') = $4 AND has_table_privilege(r.oid, prrelid, 'SELECT')
   FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid, pg_roles r
  WHERE pubname = $1 AND rolname = $2 AND rolcanlogin AND rolbypassrls = $3
    AND EXISTS (SELECT FROM pg_roles WHERE rolname = $1 AND rolcanlogin AND rolreplication)
 """
-
-
-@dataclass(frozen=True, slots=True)
-class Slot:
-    active_pid: int | None
-    is_lost: bool
-    is_local: bool  # False after a logical restore, which leaves the slot with the replaced database
-    lag_bytes: int
-    retained_bytes: int
-
-
-async def read_slot(connection: Connection, source: Source) -> Slot | None:
-    row = await connection.fetchrow(_SLOT, source.slot)
-    return Slot(**row) if row else None
 
 
 async def install(connection: Connection, source: Source, revision: str) -> None:
@@ -68,23 +48,15 @@ async def install(connection: Connection, source: Source, revision: str) -> None
         await read_table(connection, source)  # again, now that the table is locked
 
 
-async def drop_slot(connection: Connection, source: Source) -> None:
-    """Drop the slot, even if a worker is using it."""
-    slot = "FROM pg_replication_slots WHERE slot_name = $1"
-    await connection.execute(f"SELECT pg_terminate_backend(active_pid, 5000) {slot}", source.slot)
-    await connection.execute(f"SELECT pg_drop_replication_slot(slot_name) {slot}", source.slot)
-
-
 async def remove(connection: Connection, source: Source) -> None:
     """Drop the publication, the slot and the logins, as far as they exist."""
-    if await connection.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", source.slot):
-        await connection.execute(f"DROP PUBLICATION {source.slot}")
+    await drop_publication(connection, source.slot)
     roles = await _roles(connection, source)
     for role in roles:  # so that the worker cannot create the slot again
         await connection.execute(f"ALTER ROLE {role} NOLOGIN NOREPLICATION NOBYPASSRLS")
     sessions = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = ANY($1)"
     await connection.execute(sessions, roles)
-    await drop_slot(connection, source)
+    await drop_slot(connection, source.slot)
     for role in roles:
         await connection.execute(f"DROP OWNED BY {role}")
         # A database that a logical restore replaced may still have grants. The role then stays, without a login.

@@ -22,11 +22,11 @@ from matriarch.postgres.sql import literal
 from matriarch.search.config import COPYING, DELETED, STARTING, STREAMING, Config, Report
 from matriarch.search.index import Index, State
 from matriarch.search.pgoutput import Key, UnusableSlot
-from matriarch.search.publication import read_slot
 from matriarch.search.rows import QUERY_TIMEOUT, TEXT_FORMAT, Rows, key_of
 from matriarch.search.stream import Stream, open_stream
 from matriarch.search.table import Table, read_fields, read_table
 from matriarch.search.target import open_target
+from matriarch.sql.replication import read_slot
 from matriarch.sql.sessions import Connection, open_session
 
 BATCH_DELAY = 0.2  # seconds for which changes are collected
@@ -115,7 +115,7 @@ class Worker:
         """Continue the slot if it still matches the index, and otherwise begin a copy with a new slot."""
         if not table.is_published:
             raise Unavailable("Waiting for the operator to publish the table.", reason=STARTING)
-        slot = await read_slot(connection, self._config.source)
+        slot = await read_slot(connection, self._config.source.slot)
         is_usable = slot is not None and slot.is_local and not slot.is_lost and not self._needs_copy
         if is_usable and index.state.fingerprint == table.fingerprint:
             await stream.start(table.key)
@@ -199,7 +199,7 @@ class Session:
     async def _is_current(self) -> bool:
         """Return whether this session still has the slot, the table and the index. Also sample the end of WAL."""
         async with asyncio.timeout(QUERY_TIMEOUT):
-            slot = await read_slot(self._connection, self._source)
+            slot = await read_slot(self._connection, self._source.slot)
             table = await read_table(self._connection, self._source)
             end = await self._connection.fetchval("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")
         if len(self._unconfirmed) < 3600:

@@ -12,10 +12,19 @@ from aiohttp import web
 
 from dev.ports import free_port
 from matriarch.search import publication
+from matriarch.sql import replication
 from tests.postgres.pgbox import eventually
 from tests.postgres.search.pipeline import ITEMS, until
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
+
+
+async def read_slot(connection, source):
+    return await replication.read_slot(connection, source.slot)
+
+
+async def drop_slot(connection, source):
+    await replication.drop_slot(connection, source.slot)
 
 
 async def test_no_document_is_missing_or_stale_after_a_kill_on_each_side(pipeline):
@@ -101,7 +110,7 @@ async def test_a_large_transaction_needs_little_memory_and_an_idle_table_retains
 
     async def is_released():
         await pipeline.execute("SELECT pg_log_standby_snapshot()")
-        return (await pipeline.as_operator(publication.read_slot)).retained_bytes < 1 << 20
+        return (await pipeline.as_operator(read_slot)).retained_bytes < 1 << 20
 
     await eventually(is_released, "the slot advances")
     await until(lambda: pipeline.worker.report().lag_seconds == 0, "the lag ends")
@@ -148,7 +157,7 @@ async def test_a_lost_slot_or_index_causes_a_copy_that_also_removes_documents(pi
     await pipeline.start()
     pipeline.worker.kill()
     await pipeline.execute("DELETE FROM items WHERE id % 3 = 0; UPDATE items SET n = 1 WHERE id < 100")
-    await pipeline.as_operator(publication.drop_slot)
+    await pipeline.as_operator(drop_slot)
     await pipeline.start_worker().reaches("Streaming")
     await pipeline.converges()
 
@@ -200,7 +209,7 @@ async def test_only_its_own_index_is_used_or_deleted(pipeline):
     await pipeline.start_worker(delete=True).reaches("IndexDeleted")
     pipeline.worker.kill()
     assert engine.documents(pipeline.index) == {"theirs": {"a": 1}}
-    assert await pipeline.as_operator(publication.read_slot) is None
+    assert await pipeline.as_operator(read_slot) is None
 
     engine.request("DELETE", f"{path}/_doc/theirs")
     await pipeline.start()

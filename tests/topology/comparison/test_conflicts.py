@@ -15,6 +15,7 @@ from dev.rootfs import Rootfs
 from matriarch.jobs.comparison_spec import Comparison
 from matriarch.jobs.result import Result
 from matriarch.jobs.topology_spec import Table
+from matriarch.sql.replication import drop_slot
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.compare import repair, rows
 from matriarch.topology.pglogical.compare.job_handlers import compare_or_repair
@@ -277,7 +278,7 @@ async def test_a_repair_links_writers_that_have_lost_their_slots(writers: Server
     for source, target in (("w1", "w2"), ("w2", "w1")):
         async with writers.connect(source) as sender, writers.connect(target) as receiver:
             await links.disable(receiver, links.link_name(source, target))
-            await links.drop_slot(sender, links.link_name(source, target))
+            await drop_slot(sender, links.link_name(source, target))
     await run(writers, "w1", LOG_IN)
     assert findings(await compared(writers)) == {("User", "Different", None, 1)}
     await assert_repaired(writers, "w1")

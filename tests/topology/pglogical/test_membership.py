@@ -6,6 +6,7 @@ import contextlib
 import shutil
 from dataclasses import replace
 
+from matriarch.sql.replication import drop_slot
 from matriarch.topology.pglogical import links
 from tests.topology.pglogical.helpers import EVENTS, converge, rows, start, writing
 from tests.topology.servers import Killed, MemoryJournal, Servers
@@ -58,7 +59,7 @@ async def test_a_writer_whose_slot_is_lost_hands_over_its_changes_and_joins_agai
     async with servers.connect("w1") as source, servers.connect("w2") as target:
         await links.disable(target, "pgl_w1_to_w2")
         await links.disable(source, "pgl_w2_to_w1")
-        await links.drop_slot(source, "pgl_w1_to_w2")
+        await drop_slot(source, "pgl_w1_to_w2")
     for name in ("w1", "w2"):
         await servers.sql(name, "INSERT INTO events (token) VALUES ($1)", name, as_owner=True)
     outcome = await servers.reconcile()

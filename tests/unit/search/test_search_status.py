@@ -5,10 +5,12 @@ from datetime import UTC, datetime, timedelta
 from matriarch.controller.search.status import Observed, next_status
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.search.config import Report
-from matriarch.search.publication import Slot
+from matriarch.sql.replication import LogicalSlot
 from tests.api_manifests import manifest
 
-SLOT = Slot(active_pid=1, is_lost=False, is_local=True, lag_bytes=100, retained_bytes=(5 << 20) + 7)
+SLOT = LogicalSlot(
+    active_pid=1, is_lost=False, is_local=True, is_ready=True, lag_bytes=100, retained_bytes=(5 << 20) + 7
+)
 
 
 def test_lag_and_warnings_last_until_the_index_is_current():

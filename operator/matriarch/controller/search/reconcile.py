@@ -33,6 +33,7 @@ from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.resources.members import PARENT_LABEL
 from matriarch.search import publication
 from matriarch.search.config import DELETED, Source
+from matriarch.sql.replication import drop_slot, read_slot
 
 FINALIZER = "matriarch.dev/drop-slot"
 IDLE_POLL = 10.0
@@ -112,9 +113,9 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
     async with sql.connect(env, stored, source.database) as connection:
         if await connection.fetchval("SHOW wal_level") != "logical":
             raise Refused(f"{name} cannot have a SearchIndex: wal_level is not logical.", reason="UnsupportedCluster")
-        slot = await publication.read_slot(connection, source)
+        slot = await read_slot(connection, source.slot)
         if slot and (slot.is_lost or slot.retained_bytes > quantity(index.spec.max_retained_wal or DEFAULT_WAL_CAP)):
-            await publication.drop_slot(connection, source)
+            await drop_slot(connection, source.slot)
             observed.dropped, slot = slot, None
         observed.slot_name, observed.slot = source.slot, slot
         revision = await _revision(env, index, source)

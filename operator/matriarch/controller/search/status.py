@@ -14,7 +14,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import search
 from matriarch.search.config import STREAMING, Report
-from matriarch.search.publication import Slot
+from matriarch.sql.replication import LogicalSlot
 
 MIB = 1 << 20
 # These export no lag, and so raise no alert.
@@ -26,8 +26,8 @@ class Observed:
     obstacle: Verdict | None = None
     report: Report = field(default_factory=Report)
     slot_name: str | None = None
-    slot: Slot | None = None
-    dropped: Slot | None = None  # the slot that this reconcile dropped
+    slot: LogicalSlot | None = None
+    dropped: LogicalSlot | None = None  # the slot that this reconcile dropped
 
     @property
     def is_blocked(self) -> bool:
@@ -80,7 +80,7 @@ def next_status(found: Object, observed: Observed, now: datetime) -> Object:
     return {key: value for key, value in status.items() if value is not None}
 
 
-def search_gauges(status: Object, reason: str, slot: Slot | None, now: datetime) -> dict[str, float]:
+def search_gauges(status: Object, reason: str, slot: LogicalSlot | None, now: datetime) -> dict[str, float]:
     gauges: dict[str, float] = {}
     if reason not in _INTENDED_STOPS:
         gauges["matriarch_search_lag_seconds"] = _seconds_since(status.get("behindSince"), now)

@@ -21,6 +21,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import conninfo_value
 from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql import replication
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
@@ -36,8 +37,7 @@ CUTOVER_SECONDS = 1.3  # from the lock request to the decision to commit
 
 _STARTED = "SELECT extract(epoch FROM pg_postmaster_start_time())::text"
 _SUBSCRIPTION = """
-SELECT count(*) FILTER (WHERE srsubstate = 'r') AS ready, count(*) AS tables,
-    (SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1) AS errors
+SELECT count(*) FILTER (WHERE srsubstate = 'r') AS ready, count(*) AS tables
 FROM pg_subscription s JOIN pg_subscription_rel ON srsubid = s.oid WHERE subname = $1 AND subenabled
 """
 _IS_CONNECTED = (
@@ -49,7 +49,7 @@ SELECT apply_error_count > 0, ARRAY(
     WHERE srsubid = subid AND srsubstate IN ('d', 'f') AND sync_error_count > 0 ORDER BY 1)
 FROM pg_stat_subscription_stats WHERE subname = $1
 """
-_SLOTS = "FROM pg_replication_slots WHERE slot_name = $1 OR slot_name ~ '^pg_[0-9]+_sync_[0-9]+_[0-9]+$'"
+_SLOTS = "slot_name = $1 OR slot_name ~ '^pg_[0-9]+_sync_[0-9]+_[0-9]+$'"
 
 
 @dataclass(slots=True)
@@ -113,7 +113,7 @@ async def _source_conninfo(members: Members, coordinator: Connection, target: Co
     login = await read_login(members, coordinator)
     if not (login.in_file and await target.fetchval(HAS_PASSWORD_FILE)):
         options["password"] = login.password
-    options["options"] = "-c lock_timeout=0 -c statement_timeout=0 -c idle_in_transaction_session_timeout=0"
+    options["options"] = replication.SENDER_OPTIONS
     return " ".join(f"{name}={conninfo_value(value)}" for name, value in options.items())
 
 
@@ -127,12 +127,13 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
         members.connect(topology.member(move.source)) as source,
         members.connect(topology.member(move.target)) as target,
     ):
-        ((ready, tables, errors),) = await target.fetch(_SUBSCRIPTION, NAME)
-        slot = await source.fetchval("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", NAME)
+        ((ready, tables),) = await target.fetch(_SUBSCRIPTION, NAME)
+        slot = await replication.read_slot(source, NAME)
         if (
             move.started != [await source.fetchval(_STARTED), await target.fetchval(_STARTED)]
             or tables != len(move.buckets) * len(catalog.tables) + 1
-            or slot in (None, "lost")
+            or slot is None
+            or slot.is_lost
         ):
             raise CopyLostError
         conninfo = await _source_conninfo(members, coordinator, target, move)  # changes with the coordinator's image
@@ -141,7 +142,7 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
         if ready < tables or not await _drain(source, target, time.monotonic() + CATCH_UP_SECONDS):
             link, log = f"Replication from {move.source} to {move.target}", f"See the PostgreSQL log of {move.target}."
             is_connected = await source.fetchval(_IS_CONNECTED, NAME)
-            if errors:
+            if errors := await replication.count_subscription_errors(target, NAME):
                 causes = await _likely_causes(members, target)
                 message = " ".join([f"{link} has failed {errors} times.", *causes, log])
                 raise ReplicationError(message, errors if is_connected else None)
@@ -247,12 +248,7 @@ async def drop_copies(
 
 
 async def _end_replication(session: Connection) -> None:
-    if await session.fetchval("SELECT true FROM pg_subscription WHERE subname = $1", NAME):
-        # Without a slot, the subscription is dropped without a connection to the source.
-        await session.execute(f"ALTER SUBSCRIPTION {NAME} DISABLE")
-        await session.execute(f"ALTER SUBSCRIPTION {NAME} SET (slot_name = NONE)")
-        await session.execute(f"DROP SUBSCRIPTION {NAME}")
-    await session.execute(f"SELECT pg_terminate_backend(active_pid, 3000) {_SLOTS}", NAME)
-    await session.execute(f"SELECT pg_drop_replication_slot(slot_name) {_SLOTS}", NAME)
-    await session.execute(f"DROP PUBLICATION IF EXISTS {NAME}")
+    await replication.drop_subscription(session, NAME)
+    await replication.drop_slots(session, _SLOTS, NAME)
+    await replication.drop_publication(session, NAME)
     await session.execute("DELETE FROM matriarch_fdw.markers")

@@ -18,6 +18,7 @@ from typing import Any
 import asyncpg
 
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.sql.replication import drop_slot
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links, writer
 from matriarch.topology.pglogical.compare.tables import read_foreign_keys
@@ -108,7 +109,7 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
         cause = await _find_orphans(context.sessions[source]) or f"The PostgreSQL log of {name} has the error."
         raise Refused(f"Copying {phase} of {source} failed {_MOST_COPIES} times. {cause}", reason="CopyFailed")
     await writer.disconnect_clients(session)  # including the sessions of an earlier copy
-    await links.drop_slot(context.sessions[source], link)
+    await drop_slot(context.sessions[source], link)
     await writer.create_node(session, name, context.topology, context.writers[name])
     await writer.erase(session)
     await copy_roles(context.sessions[source], session)

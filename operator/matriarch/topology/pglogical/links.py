@@ -84,13 +84,6 @@ async def create_slot(source: Connection, name: str) -> None:
     )
 
 
-async def drop_slot(source: Connection, name: str) -> None:
-    await end_sender(source, name)
-    await source.execute(
-        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", name
-    )
-
-
 async def end_sender(source: Connection, name: str) -> None:
     await source.execute(
         "SELECT pg_terminate_backend(active_pid, 2000) FROM pg_replication_slots WHERE slot_name = $1", name

@@ -17,6 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import asyncpg
 
 from matriarch.common.errors import Unavailable
+from matriarch.sql.replication import drop_slot
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical import links
@@ -109,7 +110,7 @@ async def replace_lost_links(members: Members, sessions: Mapping[str, Connection
             name = links.link_name(source, target)
             if await session.fetchval(_CONFIRMED, name) is None:
                 await links.unsubscribe(sessions[target], name)
-                await links.drop_slot(session, name)
+                await drop_slot(session, name)
                 await links.create_slot(session, name)
             dsn = links.conninfo(members.topology, members.topology.member(source))
             await links.subscribe(sessions[target], name, dsn, 0)

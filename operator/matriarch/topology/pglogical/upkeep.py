@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from matriarch.sql.replication import drop_slot
 from matriarch.topology.pglogical import homes, links, writer
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import is_link_up
@@ -53,7 +54,7 @@ async def drop_unused_links(context: Context, name: str) -> None:
             await links.unsubscribe(session, link)
     for link in facts.slots.keys() - used:
         if link.startswith("pgl_w"):
-            await links.drop_slot(session, link)
+            await drop_slot(session, link)
 
 
 async def update_schema(context: Context, name: str) -> None:

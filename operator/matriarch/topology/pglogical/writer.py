@@ -8,6 +8,7 @@ from importlib.resources import files
 
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.replication import drop_slot
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.facts import Writer
@@ -63,7 +64,7 @@ async def create_node(session: Connection, name: str, topology: Topology, facts:
     for link in facts.subscriptions:
         await links.unsubscribe(session, link)
     for link in facts.slots:
-        await links.drop_slot(session, link)
+        await drop_slot(session, link)
     async with session.transaction():
         await session.execute(_CREATE_EXTENSION)
         await session.execute("SELECT pglogical.create_node($1, $2)", name, await links.local_conninfo(session))

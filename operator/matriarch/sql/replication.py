@@ -1,0 +1,92 @@
+# ruff: noqa: S608 - conditions are constants
+"""Inspect and remove the parts of logical replication, on PostgreSQL 13 and later. Every removal can be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+
+import asyncpg
+
+from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import Connection
+
+SENDER_OPTIONS = (
+    "-c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3 -c row_security=off -c statement_timeout=0 "
+    "-c idle_in_transaction_session_timeout=0 -c lock_timeout=0 -c role=none -c default_transaction_read_only=off"
+)
+"""The `options` of a subscription. The publisher's session would otherwise have its role's and database's settings."""
+
+_RELEASE_SECONDS = 5.0
+_SLOT = """
+    SELECT active_pid, database = current_database() AS is_local, confirmed_flush_lsn IS NOT NULL AS is_ready,
+           (wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL) IS TRUE AS is_lost,
+           coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::bigint AS lag_bytes,
+           coalesce(pg_current_wal_lsn() - restart_lsn, 0)::bigint AS retained_bytes
+    FROM pg_replication_slots s WHERE slot_name = $1
+"""
+_HAS_SUBSCRIPTION = """
+    SELECT true FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+    WHERE subname = $1 AND datname = current_database()
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class LogicalSlot:
+    active_pid: int | None
+    is_local: bool  # False after a logical restore, which leaves the slot with the replaced database
+    is_ready: bool  # False while its creation waits for open transactions
+    is_lost: bool
+    lag_bytes: int
+    retained_bytes: int
+
+
+async def read_slot(session: Connection, name: str) -> LogicalSlot | None:
+    row = await session.fetchrow(_SLOT, name)
+    return LogicalSlot(**row) if row else None
+
+
+async def drop_slots(session: Connection, condition: str, *arguments: object) -> None:
+    """Drop the selected rows of pg_replication_slots, and end their senders. Raises ObjectInUseError if one stays."""
+    slots, deadline = f"FROM pg_replication_slots WHERE {condition}", time.monotonic() + _RELEASE_SECONDS
+    while True:
+        with suppress(asyncpg.InsufficientPrivilegeError):  # Another login's sender exits by itself.
+            await session.execute(f"SELECT pg_terminate_backend(active_pid) {slots}", *arguments)
+        try:
+            await session.execute(f"SELECT pg_drop_replication_slot(slot_name) {slots}", *arguments)
+        except (asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):  # A sender has not exited, or has dropped it.
+            if time.monotonic() > deadline:
+                raise
+            await asyncio.sleep(0.05)
+        else:
+            return
+
+
+async def drop_slot(session: Connection, name: str) -> None:
+    await drop_slots(session, "slot_name = $1", name)
+
+
+async def count_subscription_errors(session: Connection, name: str) -> int:
+    """Return how often the subscription has failed. PostgreSQL counts that since version 15."""
+    if session.get_server_version().major < 15:
+        return 0
+    query = "SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1"
+    return int(await session.fetchval(query, name) or 0)
+
+
+async def drop_subscription(session: Connection, name: str) -> None:
+    """Drop a subscription, also if its publisher is unreachable. Its slot stays there."""
+    if await session.fetchval(_HAS_SUBSCRIPTION, name):
+        for statement in ("ALTER {} DISABLE", "ALTER {} SET (slot_name = NONE)", "DROP {}"):
+            await session.execute(statement.format(f"SUBSCRIPTION {quote(name)}"))
+
+
+async def has_publication(session: Connection, name: str) -> bool:
+    return bool(await session.fetchval("SELECT true FROM pg_publication WHERE pubname = $1", name))
+
+
+async def drop_publication(session: Connection, name: str) -> None:
+    if await has_publication(session, name):  # IF EXISTS would fire event triggers even without one.
+        await session.execute(f"DROP PUBLICATION {quote(name)}")
