@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import asyncpg
 
@@ -19,16 +19,19 @@ from matriarch.online_import.catalog import USER_RELATION, USER_SCHEMAS, names, 
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
-from matriarch.postgres.role_settings import assignment, parameter_name
+from matriarch.postgres.role_settings import parameter_name
 from matriarch.postgres.scram import verifier
-from matriarch.postgres.sql import literal, quote
+from matriarch.postgres.sql import quote
+from matriarch.sql import roles as server_roles
+from matriarch.sql.roles import Role, StoredSetting, read_stored_settings
 
 _SERVICE_ROLE = re.compile(
     r"rds(_|\w*admin$)|cloudsql|alloydb|azure(_|su$)|neon_|supabase_|matriarch_|import_by_matriarch$"
 )
 _SAFE_GROUPS = {"pg_read_all_data", "pg_write_all_data", "pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
+_WITHHELD = {"SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION"}
 # pg_shdepend omits the bootstrap superuser, so owners come from the catalogs.
-_ROLES = f"""
+_ROLES_IN_USE = f"""
     WITH owners AS (
         SELECT relowner FROM pg_class c WHERE {USER_RELATION} AND relkind NOT IN ('i', 'c')
         UNION SELECT proowner FROM pg_proc o WHERE {user_object("o", "pronamespace")}
@@ -36,38 +39,19 @@ _ROLES = f"""
         UNION SELECT nspowner FROM pg_namespace WHERE oid IN {USER_SCHEMAS} AND nspname <> 'public'
         UNION SELECT defaclrole FROM pg_default_acl
         UNION SELECT datdba FROM pg_database WHERE datname = current_database())
-    SELECT rolname AS name, rolcanlogin AS login, rolinherit AS inherit, rolbypassrls AS bypass_rls,
-           rolsuper AS superuser, rolsuper OR rolcreaterole OR rolcreatedb OR rolreplication AS privileged,
-           rolconnlimit AS connection_limit, rolvaliduntil::text AS valid_until, r.oid IN (TABLE owners) AS owns,
-           r.oid IN (TABLE owners UNION SELECT refobjid FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
-                     WHERE datname = current_database()) AS referenced,
-           array(SELECT DISTINCT pg_get_userbyid(roleid)::text FROM pg_auth_members m WHERE member = r.oid
-                 AND coalesce((to_jsonb(m) ->> 'inherit_option')::bool, true)) AS groups,
-           array(SELECT DISTINCT pg_get_userbyid(roleid)::text FROM pg_auth_members m WHERE member = r.oid
-                 AND coalesce((to_jsonb(m) ->> 'set_option')::bool, true)) AS settable_groups
-    FROM pg_roles r WHERE rolname !~ '^pg_' ORDER BY 1
-"""
-_SETTINGS = """
-    SELECT CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END, item
-    FROM pg_db_role_setting, unnest(setconfig) item
-    WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) ORDER BY setdatabase
+    SELECT ARRAY(TABLE owners), ARRAY(TABLE owners UNION SELECT refobjid FROM pg_shdepend
+                                      JOIN pg_database d ON d.oid = dbid WHERE datname = current_database())
 """
 
 
-@dataclass(frozen=True, slots=True)
-class ServerRole:
-    name: str
-    login: bool
-    inherit: bool
-    bypass_rls: bool
-    superuser: bool
-    privileged: bool
-    connection_limit: int
-    valid_until: str | None
+@dataclass(frozen=True, kw_only=True)
+class ServerRole(Role):
     owns: bool
     referenced: bool  # by an object or a grant in the database
-    groups: list[str]  # whose privileges it inherits
-    settable_groups: list[str]
+
+    @property
+    def bypasses_row_security(self) -> bool:
+        return self.superuser or "BYPASSRLS" in self.attributes
 
     @property
     def of_provider(self) -> bool:
@@ -75,7 +59,12 @@ class ServerRole:
 
 
 async def read_roles(side: Side) -> dict[str, ServerRole]:
-    return {row["name"]: ServerRole(**dict(row)) for row in await side.session.fetch(_ROLES)}
+    ((owners, referenced),) = await side.session.fetch(_ROLES_IN_USE)
+    return {
+        name: ServerRole(**vars(role), owns=role.oid in owners, referenced=role.oid in referenced)
+        for name, role in (await server_roles.read_roles(side.session, passwords=False)).items()
+        if not name.startswith("pg_")
+    }
 
 
 async def renamed_roles(source: Side, target: Side, owner: str | None) -> dict[str, str]:
@@ -112,7 +101,7 @@ async def copy_roles(run: ImportRun) -> None:
     logins = {name for name, role in existing.items() if role.login}
     if omitted := [name for name, role in on_source.items() if role.superuser and role.login and name not in logins]:
         state.warnings.append(f"These superusers of the source have no login on the target: {format_names(omitted)}.")
-    if reduced := [role.name for role in created if role.privileged]:
+    if reduced := [role.name for role in created if role.attributes & _WITHHELD]:
         state.warnings.append(
             f"Created without SUPERUSER, CREATEROLE, CREATEDB or REPLICATION: {format_names(reduced)}."
         )
@@ -132,7 +121,7 @@ async def _compare_row_security(run: ImportRun, roles: dict[str, ServerRole], ex
         other.name
         for name, role in roles.items()
         if (other := existing.get(run.state.renamed_roles.get(name, name)))
-        and (role.superuser or role.bypass_rls) != (other.superuser or other.bypass_rls)
+        and role.bypasses_row_security != other.bypasses_row_security
     ]
     if changed and await relations(run.source.session, "relrowsecurity"):
         run.state.warnings.append(f"These roles bypass row security on only one side: {format_names(changed)}.")
@@ -148,18 +137,14 @@ def _withdrawn(state: State, kind: str, current: set[tuple[str, str]]) -> list[t
 def _attributes(role: ServerRole, password: str | None, *, superuser: bool) -> str:
     if role.of_provider:
         return "NOLOGIN"
-    flags = {"LOGIN": role.login, "INHERIT": role.inherit} | ({"BYPASSRLS": role.bypass_rls} if superuser else {})
-    words = [word if on else f"NO{word}" for word, on in flags.items()]
-    words.append(f"CONNECTION LIMIT {role.connection_limit}")
-    words += [f"VALID UNTIL {literal(role.valid_until)}"] if role.valid_until else []
-    words += [f"PASSWORD {literal(password)}"] if password else []
-    return " ".join(words)
+    keywords = ["LOGIN", "INHERIT", *(["BYPASSRLS"] if superuser else [])]
+    return replace(role, verifier=password).options_sql(keywords, exists=True)
 
 
 async def _stored_verifiers(side: Side) -> dict[str, str]:
     # An MD5 hash is useless on a server that requires SCRAM, so its role counts as having no password.
-    query = "SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword LIKE 'SCRAM-%'"
-    return {row[0]: row[1] for row in await side.session.fetch(query)} if side.superuser else {}
+    roles = await server_roles.read_roles(side.session, passwords=side.superuser)
+    return {name: role.verifier for name, role in roles.items() if role.verifier and role.verifier.startswith("SCRAM-")}
 
 
 async def _verifiers(run: ImportRun) -> dict[str, str]:
@@ -185,12 +170,12 @@ async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordina
             continue
         if member != name and name in run.state.created_roles:  # Its URL keeps working.
             await _try(run, f"GRANT {quote(member)} TO {quote(name)}")
-        present = {*ordinary[member].groups, *ordinary[member].settable_groups}
-        groups = {renamed.get(group, group): group for group in (*role.groups, *role.settable_groups)}
+        present = {group for group, each in ordinary[member].groups.items() if each.inherit or each.set}
+        groups = {renamed.get(group, group): each for group, each in role.groups.items() if each.inherit or each.set}
         granted |= {(member, group) for group in groups if [member, group] in earlier}
         for group in sorted(groups.keys() & allowed - present - {member}):
             granted.add((member, group))
-            options = f" WITH INHERIT {groups[group] in role.groups}, SET {groups[group] in role.settable_groups}"
+            options = f" WITH INHERIT {groups[group].inherit}, SET {groups[group].set}"
             await _try(run, f"GRANT {quote(group)} TO {quote(member)}{options if run.source.major >= 16 else ''}")
     for member, group in _withdrawn(run.state, "memberships", granted):
         await _try(run, f"REVOKE {quote(group)} FROM {quote(member)}")
@@ -215,24 +200,22 @@ async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]
 
 
 async def _copy_settings(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
-    def subject(role: str) -> str:
-        return (f"ROLE {quote(role)} IN " if role else "") + f"DATABASE {quote(run.target.database)}"
-
+    database = run.target.database
     restricted = await names(run.target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     copied = set()
-    for on_source, item in await run.source.session.fetch(_SETTINGS):
-        name, _, value = item.partition("=")
-        if on_source is None and name in ("default_transaction_read_only", ROUTE_SETTING):
+    for on_source, _, name, value in await read_stored_settings(run.source.session, ["", run.source.database]):
+        if not on_source and name in ("default_transaction_read_only", ROUTE_SETTING):
             continue
-        change = assignment(f"role={run.state.renamed_roles.get(value, value)}" if name == "role" else item)
+        on_target = run.state.renamed_roles.get(value, value) if name == "role" else value
         for role in counterparts.get(on_source, ()) if on_source else [""]:
+            setting = StoredSetting(role, database, name, on_target)
             if name in restricted:
-                run.state.warnings.append(f"Not copied, because it needs a superuser: {name} of {subject(role)}.")
+                run.state.warnings.append(f"Not copied, because it needs a superuser: {name} of {setting.subject}.")
             else:  # The value may be a secret.
-                await _try(run, f"ALTER {subject(role)} SET {change}", f"{name} of {subject(role)}")
+                await _try(run, setting.set_sql(), f"{name} of {setting.subject}")
                 copied.add((role, name))
     for role, name in _withdrawn(run.state, "settings", copied):
-        await _try(run, f"ALTER {subject(role)} RESET {parameter_name(name)}")
+        await _try(run, f"ALTER {StoredSetting(role, database, name, '').subject} RESET {parameter_name(name)}")
 
 
 async def _try(run: ImportRun, statement: str, label: str = "") -> None:

@@ -27,6 +27,7 @@ from matriarch.sql.application import (
     adopt_sql,
     application_settings,
 )
+from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants, revoke_grants
 from matriarch.sql.server import DUMP_SETTINGS, Session
 
 Kind = Literal["index", "identity", "other"]
@@ -50,16 +51,8 @@ _NAMES_ROLES = re.compile(rb'GRANT |REVOKE |ALTER DEFAULT |CREATE POLICY |SET SE
 _ROLE_LIST = re.compile(
     rf"{_NAME}| (?:USING|WITH CHECK) \(.*|( (?:TO|FROM|FOR ROLE|AUTHORIZATION) {_NAME}(?:, {_NAME})*)", re.DOTALL
 )
-_PUBLIC_GRANTS = """
-    SELECT CASE WHEN grantee <> 0 THEN pg_get_userbyid(grantee) END, privilege_type
-    FROM pg_namespace, aclexplode(coalesce(nspacl, acldefault('n', nspowner))) WHERE nspname = 'public'
-"""
-_REVOKE_ON_SCHEMAS = f"""
-    SELECT DISTINCT format('REVOKE ALL ON SCHEMA %I FROM %s CASCADE', nspname,
-                           coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
-    FROM pg_namespace n, aclexplode(nullif(nspacl, '{{}}'))
-    WHERE nspname = ANY ($1) AND grantee <> nspowner AND (nspname = 'public' OR {user_object("n")})
-      AND pg_get_userbyid(grantee) !~ '^matriarch_'
+_EARLIER_GRANTS = f"""
+    nspname = ANY ($1) AND (nspname = 'public' OR {user_object("n")}) AND pg_get_userbyid(grantee) !~ '^matriarch_'
 """
 _DROP_OBJECTS = f"""
     SELECT format('DROP %s IF EXISTS %s CASCADE', CASE type WHEN 'statistics object' THEN 'statistics' ELSE type END,
@@ -69,17 +62,6 @@ _DROP_OBJECTS = f"""
           UNION SELECT tableoid, oid FROM pg_cast WHERE oid >= 16384
           EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0) objects,
          pg_identify_object(classid, objid, 0) ORDER BY objid DESC
-"""
-_RESET_DEFAULT_PRIVILEGES = """
-    SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s %s ' || action, defaclrole::regrole,
-                  'IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace,
-                  ('{TABLES,SEQUENCES,FUNCTIONS,TYPES,SCHEMAS,LARGE OBJECTS}'::text[])
-                      [strpos('rSfTnL', defaclobjtype::text)],
-                  coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
-    FROM pg_default_acl, LATERAL (
-        SELECT 'REVOKE ALL ON %s FROM %s', grantee FROM aclexplode(nullif(defaclacl, '{}'))
-        UNION SELECT 'GRANT ALL ON %s TO %s', grantee FROM aclexplode(acldefault(defaclobjtype, defaclrole))
-        WHERE defaclnamespace = 0) changes (action, grantee) ORDER BY action DESC
 """
 
 
@@ -143,8 +125,7 @@ async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after
     await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
     # A schema that the target already has, such as one of an earlier copy, must not grant more than the source's.
     schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {USER_SCHEMAS}")
-    for statement in await names(session, _REVOKE_ON_SCHEMAS, schemas):
-        await session.execute(statement)
+    await revoke_grants(session, ON_SCHEMAS, _EARLIER_GRANTS, schemas)
     await _copy_public_schema(run)
     await session.execute("SELECT;" + "".join(definition.sql for definition in before_rows))
     await session.execute("SELECT;" + "".join(map(guard.trigger_sql, await guard.unguarded_tables(run.target))))
@@ -156,15 +137,15 @@ async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after
 
 async def _copy_public_schema(run: ImportRun) -> None:
     """Grant what the source grants. pg_dump writes only the changes from a default that PostgreSQL 15 changed."""
-    session, grants = run.target.session, await run.source.session.fetch(_PUBLIC_GRANTS)
+    session, grants = run.target.session, await read_grants(run.source.session, ON_SCHEMAS, "nspname = 'public'")
     if not grants:
         return
     roles = await names(session, "SELECT rolname FROM pg_roles")
     await session.execute("CREATE SCHEMA IF NOT EXISTS public")
-    for grantee, privilege in grants:
-        role = run.state.renamed_roles.get(grantee, grantee)
+    for grant in grants:
+        role = grant.grantee and run.state.renamed_roles.get(grant.grantee, grant.grantee)
         if role is None or role in roles:
-            await session.execute(f"GRANT {privilege} ON SCHEMA public TO {quote(role) if role else 'PUBLIC'}")
+            await session.execute(grant._replace(grantee=role).grant_sql())
 
 
 async def run_pending(run: ImportRun, kind: Kind) -> None:
@@ -214,6 +195,7 @@ async def empty_target(target: Side) -> None:
             "Drop those tables, or cancel the import and use a new database.",
             reason=FAILED,
         )
-    statements = await names(target.session, _DROP_OBJECTS) + await names(target.session, _RESET_DEFAULT_PRIVILEGES)
+    statements = await names(target.session, _DROP_OBJECTS)
+    statements += [default.reset_sql() for default in await read_default_grants(target.session)]
     statements += ["DELETE FROM matriarch_import.tables", "DELETE FROM matriarch_import.pending"]
     await target.session.execute("; ".join(statements))

@@ -8,28 +8,8 @@ from collections.abc import Collection
 from matriarch.decide.role.facts import ActualRole, DatabaseCatalog, Membership, Relation, Target
 from matriarch.postgres.extension_objects import EXTENSION_RELATIONS, EXTENSION_SCHEMAS
 from matriarch.postgres.partitions import UNPROTECTED_PARTITIONS
+from matriarch.sql import roles as server_roles
 from matriarch.sql.sessions import Connection
-
-_ATTRIBUTES = {
-    "SUPERUSER": "rolsuper",
-    "LOGIN": "rolcanlogin",
-    "INHERIT": "rolinherit",
-    "CREATEDB": "rolcreatedb",
-    "CREATEROLE": "rolcreaterole",
-    "REPLICATION": "rolreplication",
-    "BYPASSRLS": "rolbypassrls",
-}
-
-_ROLES = """
-SELECT rolname, rolsuper, rolcanlogin, rolinherit, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls,
-       rolconnlimit, rolpassword, coalesce(rolvaliduntil <> 'infinity', false) AS expires,
-       ARRAY(SELECT (pg_get_userbyid(roleid), pg_get_userbyid(grantor), admin_option, inherit_option, set_option)
-             FROM pg_auth_members WHERE member = r.oid) AS memberships,
-       ARRAY(SELECT (coalesce(datname, ''), item)
-             FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) item
-             WHERE setrole = r.oid) AS settings
-FROM pg_authid r
-"""
 
 _DATABASE = """
 SELECT pg_get_userbyid(datdba),
@@ -78,16 +58,19 @@ WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = owner AND grantee <>
 
 
 async def read_roles(connection: Connection) -> dict[str, ActualRole]:
+    settings: dict[str, dict[tuple[str, str], str]] = defaultdict(dict)
+    for each in await server_roles.read_stored_settings(connection):
+        settings[each.role][each.database, each.name] = each.value
     return {
-        row["rolname"]: ActualRole(
-            attributes=frozenset(keyword for keyword, column in _ATTRIBUTES.items() if row[column]),
-            connection_limit=row["rolconnlimit"],
-            verifier=row["rolpassword"],
-            expires=row["expires"],
-            memberships=tuple(Membership(*membership) for membership in row["memberships"]),
-            settings={(database, item.partition("=")[0]): item.partition("=")[2] for database, item in row["settings"]},
+        name: ActualRole(
+            attributes=role.attributes,
+            connection_limit=role.connection_limit,
+            verifier=role.verifier,
+            expires=role.expires,
+            memberships=tuple(Membership(*membership) for membership in role.memberships),
+            settings=settings[name],
         )
-        for row in await connection.fetch(_ROLES)
+        for name, role in (await server_roles.read_roles(connection, passwords=True)).items()
     }
 
 

@@ -34,6 +34,7 @@ from matriarch.migrations.steps import CONCURRENT, Step
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.session_settings import KEEPALIVES, set_sql
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants
 from matriarch.sql.pooler import shares_backend
 from matriarch.sql.server import (
     NoDatabase,
@@ -97,21 +98,10 @@ _RELATION_TABLES = """
       AND t.relname <> ALL($1)
 """
 _OWN_LOCKS = "SELECT relation, mode FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' ORDER BY 1"
-# The statements that give a recreated schema its grants, default privileges, comment and owner again.
-_SCHEMA_ACCESS = """
-    WITH schema AS (SELECT * FROM pg_namespace WHERE nspname = $1), lists(prefix, object, acl) AS (
-        SELECT '', format('SCHEMA %I', nspname), nspacl FROM schema
-        UNION ALL SELECT format('ALTER DEFAULT PRIVILEGES FOR ROLE %s IN SCHEMA %I', defaclrole::regrole, nspname),
-            CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS'
-                               ELSE 'TYPES' END, defaclacl
-        FROM pg_default_acl JOIN schema ON schema.oid = defaclnamespace WHERE pg_has_role(defaclrole, 'USAGE')
-    )
-    SELECT 1, format('ALTER SCHEMA %1$I OWNER TO %2$s; COMMENT ON SCHEMA %1$I IS %3$L',
-                     nspname, nspowner::regrole, obj_description(oid, 'pg_namespace')) FROM schema
-    UNION ALL SELECT 2, format('%s GRANT %s ON %s TO %s %s', prefix, privilege_type, object,
-                               CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-                               CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END) FROM lists, aclexplode(acl)
-    ORDER BY 1
+_SCHEMA_OWNER = """
+    SELECT format('ALTER SCHEMA %1$I OWNER TO %2$s; COMMENT ON SCHEMA %1$I IS %3$L',
+                  nspname, nspowner::regrole, obj_description(oid, 'pg_namespace'))
+    FROM pg_namespace WHERE nspname = $1
 """
 _IDENTITY = """
     SELECT datname, shobj_description(oid, 'pg_database'), (SELECT system_identifier FROM pg_control_system()), oid
@@ -368,8 +358,8 @@ class PostgresDatabase:
 
     async def erase(self, other_schemas: Sequence[str]) -> None:
         schemas = ", ".join(map(quote, {self.schema, *other_schemas}))
-        access = ";".join(row[1] for row in await self._fetch(_SCHEMA_ACCESS, self.schema))
         with _translate_errors():
+            access = ";".join(await _schema_access(self._session, self.schema))
             await self._session.execute(
                 f"DROP SCHEMA IF EXISTS {schemas} CASCADE; CREATE SCHEMA {quote(self.schema)}; {access}"
             )
@@ -377,6 +367,14 @@ class PostgresDatabase:
     async def _fetch(self, query: str, *arguments: object) -> list[asyncpg.Record]:
         with _translate_errors():
             return await self._session.fetch(query, *arguments)
+
+
+async def _schema_access(session: Session, schema: str) -> list[str]:
+    """Return the statements that give a recreated schema its owner, comment, grants and default privileges again."""
+    owner = [row[0] for row in await session.fetch(_SCHEMA_OWNER, schema)]
+    grants = await read_grants(session, ON_SCHEMAS, "nspname = $1 AND nspacl IS NOT NULL", schema)
+    defaults = await read_default_grants(session, "nspname = $1 AND pg_has_role(defaclrole, 'USAGE')", schema)
+    return owner + [grant.grant_sql() for grant in grants] + [default.restore_sql() for default in defaults]
 
 
 def _literal(value: str | int | None) -> str:

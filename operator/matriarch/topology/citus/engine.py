@@ -141,7 +141,7 @@ async def _install(session: Connection, member: Member) -> None:
 
 async def _visit_shards(coordinator: Connection, members: Members) -> tuple[dict[str, ShardFacts], list[Problem]]:
     """Bring all members' roles and passwords up to date, and return the facts of the shards that responded."""
-    users = await roles.read_roles(coordinator)
+    users = await roles.read_user_roles(coordinator)
     passwords = roles.shard_passwords(members, users)
     facts: dict[str, ShardFacts] = {}
     problems: list[Problem] = []

@@ -11,7 +11,6 @@ import contextlib
 import functools
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 import asyncpg
 
@@ -19,38 +18,21 @@ from matriarch.postgres import scram
 from matriarch.postgres.conninfo import conninfo_value
 from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE, derived_password
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.roles import Role, read_roles
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 
 _SUPERUSER = "postgres"
-_ROLES = """
-    SELECT rolname, rolsuper, rolbypassrls,
-           rolcanlogin AND coalesce(rolvaliduntil, 'infinity') = 'infinity' AND rolconnlimit = -1, rolpassword,
-           ARRAY(SELECT ARRAY[pg_get_userbyid(roleid), pg_get_userbyid(grantor)]::text[] FROM pg_auth_members
-                 WHERE member = r.oid AND inherit_option)
-    FROM pg_authid r WHERE rolname !~ '^(pg_|matriarch_|postgres$)'
-"""
+_MIRRORED = ("SUPERUSER", "BYPASSRLS")
 _SAVE_AUTHINFO = """
     INSERT INTO pg_dist_authinfo VALUES (0, $1, $2)
     ON CONFLICT (rolename, nodeid) DO UPDATE SET authinfo = excluded.authinfo
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Role:
-    superuser: bool
-    bypass_rls: bool
-    unlimited_login: bool
-    verifier: str | None
-    grants: tuple[tuple[str, str], ...]  # the roles whose privileges it inherits, each with the grantor
-
-
-async def read_roles(session: Connection) -> dict[str, Role]:
+async def read_user_roles(session: Connection) -> dict[str, Role]:
     """Return the users' roles, including the owner."""
-    return {
-        name: Role(superuser, bypass_rls, login, verifier, tuple((role, grantor) for role, grantor in grants))
-        for name, superuser, bypass_rls, login, verifier, grants in await session.fetch(_ROLES)
-    }
+    return {name: role for name, role in (await read_roles(session, passwords=True)).items() if not role.is_reserved}
 
 
 def shard_passwords(members: Members, roles: Mapping[str, Role]) -> dict[str, str]:
@@ -77,7 +59,7 @@ async def _read_passwords(session: Connection) -> dict[str, str]:
 
 async def mirror_roles(shard: Connection, roles: Mapping[str, Role], passwords: Mapping[str, str], owner: str) -> None:
     """Give a shard the coordinator's roles, and drop the mirrored ones that the coordinator no longer has."""
-    present = await read_roles(shard)
+    present = await read_user_roles(shard)
     await shard.execute("SET citus.enable_ddl_propagation = off")
     for statement in plan_roles(roles, present, passwords, owner):
         await shard.execute(statement)
@@ -95,14 +77,16 @@ def plan_roles(
     for name, role in roles.items():
         found = present.get(name)
         verifier = _verifier(passwords[name])
-        outdated = found is None or (found.superuser, found.bypass_rls) != (role.superuser, role.bypass_rls)
-        options = f"{'' if role.superuser else 'NO'}SUPERUSER {'' if role.bypass_rls else 'NO'}BYPASSRLS"
+        options = role.attributes_sql(_MIRRORED)
+        outdated = found is None or found.attributes_sql(_MIRRORED) != options
         if name != owner:  # The shard's agent sets the owner's password.
-            outdated = outdated or found is None or not found.unlimited_login or found.verifier != verifier
+            is_unlimited = found and found.login and not found.expires and found.connection_limit == -1
+            outdated = outdated or found is None or not is_unlimited or found.verifier != verifier
             options += f" LOGIN CONNECTION LIMIT -1 PASSWORD {literal(verifier)} VALID UNTIL 'infinity'"
         if outdated:
             changes.append(f"{'ALTER' if found else 'CREATE'} ROLE {quote(name)} {options}")
-        wanted, held = {granted for granted, _ in role.grants}, found.grants if found else ()
+        wanted = {each.role for each in role.memberships if each.inherit}
+        held = [(each.role, each.grantor) for each in found.memberships if each.inherit] if found else []
         grants += [
             f"REVOKE {quote(granted)} FROM {quote(name)} GRANTED BY {quote(grantor)} CASCADE"
             for granted, grantor in held

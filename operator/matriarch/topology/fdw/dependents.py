@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from matriarch.sql.grants import ON_RELATIONS, ON_ROUTINES, read_default_grants, read_grants
 from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.dependencies import Dependencies, ObjectId, reachable
 
@@ -46,6 +47,7 @@ _DEFINITIONS = {
         FROM pg_policy p JOIN pg_class c ON c.oid = polrelid JOIN pg_namespace n ON n.oid = relnamespace
         JOIN pg_policies ON (schemaname, tablename, policyname) = (nspname, relname, polname) WHERE p.oid = $1""",
 }
+_GRANTS = {"pg_class": (ON_RELATIONS, "c.oid = $1"), "pg_proc": (ON_ROUTINES, "p.oid = $1")}
 _IDENTITY = "SELECT identity FROM pg_identify_object($1::text::regclass, $2, 0)"
 _STAYS = """
 SELECT 'pg_constraint', oid FROM pg_constraint WHERE contype = 'f'
@@ -54,26 +56,17 @@ UNION ALL SELECT 'pg_trigger', oid FROM pg_trigger WHERE tgname = 'matriarch_gua
 """
 # Default privileges apply to the new object, so they are revoked before the old privileges are granted.
 _PROPERTIES = """
-WITH object(kind, owner, acl) AS (
-    SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relowner,
-        coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner))
+WITH object(kind, owner) AS (
+    SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relowner
     FROM pg_class WHERE $1::text = 'pg_class' AND oid = $2 AND relkind <> 'i'
-    UNION ALL SELECT 'ROUTINE', proowner, coalesce(proacl, acldefault('f', proowner))
-    FROM pg_proc WHERE $1 = 'pg_proc' AND oid = $2
+    UNION ALL SELECT 'ROUTINE', proowner FROM pg_proc WHERE $1 = 'pg_proc' AND oid = $2
 ), columns AS (SELECT * FROM pg_attribute WHERE $1 = 'pg_class' AND attrelid = $2 AND NOT attisdropped)
 SELECT 1, format('ALTER %s %s OWNER TO %s', kind, $3::text, owner::regrole) FROM object WHERE kind <> 'SEQUENCE'
-UNION ALL SELECT 2, format('REVOKE ALL ON %s %s FROM PUBLIC, %s%s', kind, $3, owner::regrole, (
-    SELECT string_agg(DISTINCT ', ' || grantee::regrole, '') FROM pg_default_acl, aclexplode(defaclacl)
-    WHERE grantee <> 0)) FROM object
-UNION ALL SELECT 3, format('GRANT %s %s ON %s %s TO %s %s', privilege_type, '(' || quote_ident(attname) || ')', kind,
-    $3, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
-    CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END)
-FROM (SELECT kind, NULL AS attname, acl FROM object UNION ALL SELECT 'TABLE', attname, attacl FROM columns) lists,
-    aclexplode(nullif(acl, '{}'))
-UNION ALL SELECT 4, format('COMMENT ON %s %s%s IS %L', CASE objsubid WHEN 0 THEN $4::text ELSE 'COLUMN' END, $3,
+UNION ALL SELECT 2, format('REVOKE ALL ON %s %s FROM %s, %s', kind, $3, owner::regrole, $5::text) FROM object
+UNION ALL SELECT 3, format('COMMENT ON %s %s%s IS %L', CASE objsubid WHEN 0 THEN $4::text ELSE 'COLUMN' END, $3,
     '.' || quote_ident(attname), description)
 FROM pg_description LEFT JOIN columns ON attnum = objsubid WHERE (classoid, objoid) = ($1::regclass, $2)
-UNION ALL SELECT 5, format('ALTER TABLE %s %s ROW LEVEL SECURITY', $3, action)
+UNION ALL SELECT 4, format('ALTER TABLE %s %s ROW LEVEL SECURITY', $3, action)
 FROM pg_class, LATERAL (VALUES ('ENABLE', relrowsecurity), ('FORCE', relforcerowsecurity)) flags(action, is_set)
 WHERE $1 = 'pg_class' AND oid = $2 AND is_set
 ORDER BY 1
@@ -111,5 +104,7 @@ async def _read_dependent(session: Connection, each: ObjectId) -> Dependent | No
 
 async def read_properties(session: Connection, each: ObjectId, kind: str) -> str:
     """Return the statements that give a new object of this name the owner, privileges, comments and row security."""
-    rows = await session.fetch(_PROPERTIES, *each, await session.fetchval(_IDENTITY, *each), kind)
-    return ";".join(row[1] for row in rows)
+    by_default = ", ".join({"PUBLIC", *(default.grant.grantee_sql for default in await read_default_grants(session))})
+    rows = await session.fetch(_PROPERTIES, *each, await session.fetchval(_IDENTITY, *each), kind, by_default)
+    grants = await read_grants(session, *_GRANTS[each.catalog], each.oid) if each.catalog in _GRANTS else []
+    return ";".join([row[1] for row in rows] + [grant.grant_sql() for grant in grants])

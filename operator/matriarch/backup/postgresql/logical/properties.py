@@ -7,9 +7,10 @@ name and then renames it, so the properties are stored as values and rendered as
 from __future__ import annotations
 
 from matriarch.postgres.conninfo import conninfo_value
-from matriarch.postgres.role_settings import assignment
 from matriarch.postgres.sql import literal, quote
 from matriarch.repository.manifest_body import Grant, Properties, Setting
+from matriarch.sql import grants
+from matriarch.sql.roles import StoredSetting, read_stored_settings
 from matriarch.sql.server import Session
 
 
@@ -23,27 +24,17 @@ async def read_properties(session: Session, name: str, *, version: int) -> Prope
         SELECT pg_get_userbyid(datdba) AS owner, pg_encoding_to_char(encoding) AS encoding, {provider} AS provider,
                datcollate AS collate, datctype AS ctype, {locale} AS locale, {rules} AS icu_rules,
                datconnlimit AS connection_limit, shobj_description(oid, 'pg_database') AS comment,
-               datacl IS NOT NULL AS has_grants, datistemplate AS template, oid
+               datacl IS NOT NULL AS has_grants, datistemplate AS template
         FROM pg_catalog.pg_database WHERE datname = $1
         """,  # noqa: S608 - made of constants
         name,
     )
     row = rows[0]
-    grants = await session.fetch(
-        """
-        SELECT CASE WHEN grantee <> 0 THEN pg_get_userbyid(grantee) END AS grantee, privilege_type, is_grantable
-        FROM pg_catalog.pg_database, aclexplode(datacl)
-        WHERE datname = $1 ORDER BY grantee NULLS FIRST, privilege_type
-        """,
-        name,
+    privileges = tuple(
+        Grant(grantee=each.grantee, privilege=each.privilege, grantable=each.grantable)
+        for each in await grants.read_grants(session, grants.ON_DATABASES, "datname = $1", name)
     )
-    settings = await session.fetch(
-        """
-        SELECT CASE WHEN setrole = 0 THEN NULL ELSE pg_get_userbyid(setrole) END AS role, unnest(setconfig) AS item
-        FROM pg_catalog.pg_db_role_setting WHERE setdatabase = $1 ORDER BY 1 NULLS FIRST, 2
-        """,
-        row["oid"],
-    )
+    settings = sorted(await read_stored_settings(session, [name]))
     return Properties(
         owner=row["owner"],
         encoding=row["encoding"],
@@ -54,15 +45,8 @@ async def read_properties(session: Session, name: str, *, version: int) -> Prope
         icu_rules=row["icu_rules"],
         connection_limit=row["connection_limit"],
         comment=row["comment"],
-        grants=tuple(
-            Grant(grantee=g["grantee"], privilege=g["privilege_type"], grantable=g["is_grantable"]) for g in grants
-        )
-        if row["has_grants"]
-        else None,
-        settings=tuple(
-            Setting(role=s["role"], name=s["item"].partition("=")[0], value=s["item"].partition("=")[2])
-            for s in settings
-        ),
+        grants=privileges if row["has_grants"] else None,
+        settings=tuple(Setting(role=each.role or None, name=each.name, value=each.value) for each in settings),
         template=row["template"],
     )
 
@@ -100,13 +84,11 @@ def properties_sql(properties: Properties, name: str) -> list[str]:
     if properties.grants is not None:
         statements.append(f"REVOKE ALL ON DATABASE {database} FROM PUBLIC;")
         statements.append(f"REVOKE ALL ON DATABASE {database} FROM {quote(properties.owner)};")
-        for grant in properties.grants:
-            to = "PUBLIC" if grant.grantee is None else quote(grant.grantee)
-            option = " WITH GRANT OPTION" if grant.grantable else ""
-            statements.append(f"GRANT {grant.privilege} ON DATABASE {database} TO {to}{option};")
+        for each in properties.grants:
+            grant = grants.Grant(f"DATABASE {database}", each.grantee, each.privilege, each.grantable)
+            statements.append(f"{grant.grant_sql()};")
     for setting in properties.settings:
-        what = f"ROLE {quote(setting.role)} IN DATABASE {database}" if setting.role else f"DATABASE {database}"
-        statements.append(f"ALTER {what} SET {assignment(f'{setting.name}={setting.value}')};")
+        statements.append(StoredSetting(setting.role or "", name, setting.name, setting.value).set_sql() + ";")
     return statements
 
 

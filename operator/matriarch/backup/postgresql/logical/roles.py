@@ -7,8 +7,8 @@ target's Secrets hold the current password and not the one in the backup.
 
 from __future__ import annotations
 
-import json
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
@@ -16,17 +16,11 @@ import asyncpg
 
 from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.decide.role.rotation import login_roles
-from matriarch.postgres.role_settings import assignment, parameter_name
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.grants import ON_PARAMETERS, Grant, read_grants
+from matriarch.sql.roles import read_roles, read_stored_settings
 from matriarch.sql.server import Session
 
-# The operator's own roles and PostgreSQL's belong to the server, not to the application.
-_OURS = "rolname !~ '^pg_' AND rolname !~ '^matriarch_' AND rolname <> 'postgres'"
-_ROLES = """
-    SELECT oid, *, rolvaliduntil::pg_catalog.text AS until, -- 'infinity' too, which no datetime can be
-           shobj_description(oid, 'pg_authid') AS comment FROM pg_catalog.{table} WHERE {ours}
-    ORDER BY rolname COLLATE "C"
-"""
 _HASH = "pg_catalog.hashnameextended(rolname, 0)"
 """Hashes the bytes of a role name. Each database interprets names in its own encoding, wherever they were created."""
 _CREATE = re.compile(rb'^ *CREATE ROLE "((?:[^"]|"")+)"', re.MULTILINE)
@@ -57,38 +51,33 @@ async def dump_roles(session: Session) -> RolesText:
     """
     try:
         async with session.transaction():  # Use a savepoint, so that an error does not abort the caller's transaction.
-            roles = await session.fetch(_ROLES.format(table="pg_authid", ours=_OURS))
+            roles = await read_roles(session, passwords=True)
         passwords = True
     except asyncpg.InsufficientPrivilegeError:
-        roles = await session.fetch(_ROLES.format(table="pg_roles", ours=_OURS))
+        roles = await read_roles(session, passwords=False)
         passwords = False
-    settings: dict[int, list[str]] = {}
-    for row in await session.fetch(
-        "SELECT setrole, setconfig FROM pg_catalog.pg_db_role_setting WHERE setdatabase = 0"
-    ):
-        settings[row["setrole"]] = row["setconfig"]
+    settings = defaultdict(list)
+    for setting in await read_stored_settings(session, [""]):
+        settings[setting.role].append(f"{setting.set_sql()};")
     granted, labels = await _parameters(session), await _labels(session)
 
     # The databases contain grants to the operator's roles, so a server without the operator needs those roles to load
     # the dump. A server initialized with another superuser name also lacks postgres, and event triggers must be owned
     # by a superuser.
-    names = await session.fetch("""
-        SELECT rolname, CASE WHEN rolname = 'postgres' AND rolsuper THEN 'SUPERUSER ' ELSE '' END AS options
-        FROM pg_catalog.pg_roles WHERE rolname ~ '^matriarch_' OR rolname = 'postgres' ORDER BY 1
-    """)
-    parts = [_if_missing(n["rolname"], f"CREATE ROLE {quote(n['rolname'])} {n['options']}NOLOGIN;") for n in names]
-    parts += [
-        _create(
-            role,
-            settings.get(role["oid"], ()),
-            [*granted.get(role["oid"], ()), *labels.get(role["oid"], ())],
-            passwords=passwords,
-        )
-        for role in roles
-    ]
-    parts.append(await _memberships(session))
-    parts += [do_block(f"BEGIN\n  {grant}\nEND") for grant in granted.get(0, ())]
-    parts += [f"ALTER ROLE ALL SET {assignment(item)};" for item in settings.get(0, ())]
+    parts, memberships = [], []
+    for name, role in roles.items():
+        if role.is_reserved and not name.startswith("pg_"):
+            options = "SUPERUSER NOLOGIN" if name == "postgres" and role.superuser else "NOLOGIN"
+            parts.append(_if_missing(name, f"CREATE ROLE {quote(name)} {options};"))
+    for name, role in roles.items():
+        if not role.is_reserved:
+            create = (f"{statement};" for statement in role.create_statements())
+            parts.append(_if_missing(name, *create, *settings[name], *granted[name], *labels.get(role.oid, ())))
+            groups = (each for each in role.groups.values() if not each.role.startswith("matriarch_"))
+            memberships += [f"{each.grant_sql(name, session.get_server_version().major)};" for each in groups]
+    parts.append("\n".join(sorted(memberships)))
+    parts += [do_block(f"BEGIN\n  {grant}\nEND") for grant in granted[None]]
+    parts += settings[""]
     text = "\n".join(("-- Roles. Those that exist stay as they are.\n", *parts)) + "\n"
     known = await session.fetch(f"SELECT {_HASH} FROM pg_catalog.pg_roles")  # noqa: S608 - made of constants
     return RolesText(text, passwords, frozenset(name for (name,) in known))
@@ -113,34 +102,6 @@ def new_roles_warning(names: Sequence[str]) -> str:
         "Roles created during the backup will be restored by name only, without login: "
         f"{', '.join(names[:5])}{more}. The next backup will include them in full."
     )
-
-
-def _create(role: asyncpg.Record, settings: Iterable[str], tried: Iterable[str], *, passwords: bool) -> str:
-    name = quote(role["rolname"])
-    options = [
-        word if role[column] else f"NO{word}"
-        for column, word in (
-            ("rolsuper", "SUPERUSER"),
-            ("rolinherit", "INHERIT"),
-            ("rolcreaterole", "CREATEROLE"),
-            ("rolcreatedb", "CREATEDB"),
-            ("rolcanlogin", "LOGIN"),
-            ("rolreplication", "REPLICATION"),
-            ("rolbypassrls", "BYPASSRLS"),
-        )
-    ]
-    if role["rolconnlimit"] != -1:
-        options.append(f"CONNECTION LIMIT {role['rolconnlimit']}")
-    if passwords and role["rolpassword"] is not None:
-        options.append(f"PASSWORD {literal(role['rolpassword'])}")
-    if role["until"] is not None:
-        options.append(f"VALID UNTIL {literal(role['until'])}")
-    statements = [f"CREATE ROLE {name} WITH {' '.join(options)};"]
-    statements += [f"ALTER ROLE {name} SET {assignment(item)};" for item in settings]
-    statements += tried
-    if role["comment"]:
-        statements.append(f"COMMENT ON ROLE {name} IS {literal(role['comment'])};")
-    return _if_missing(role["rolname"], *statements)
 
 
 def _if_missing(role: str, *statements: str) -> str:
@@ -214,17 +175,14 @@ def do_block(body: str) -> str:
     return f"DO {tag}\n{body}\n{tag};\n"
 
 
-async def _parameters(session: Session) -> dict[int, list[str]]:
-    """Return GRANT … ON PARAMETER statements for a DO block, by grantee OID. 0 stands for PUBLIC.
+async def _parameters(session: Session) -> defaultdict[str | None, list[str]]:
+    """Return GRANT … ON PARAMETER statements for a DO block, by grantee. None stands for PUBLIC.
 
     A later version of PostgreSQL or of an extension may lack the parameter. That does not fail the restore.
     """
-    found: dict[int, list[str]] = {}
-    for row in await _rights(session):
-        to = quote(row["name"]) if row["grantee"] else "PUBLIC"
-        grant = f"GRANT {row['privilege']} ON PARAMETER {parameter_name(row['parameter'])} TO {to}"
-        grant += " WITH GRANT OPTION" if row["grantable"] else ""
-        found.setdefault(row["grantee"], []).append(_tried(grant, "undefined_object OR invalid_name"))
+    found = defaultdict(list)
+    for grant in await _parameter_grants(session):
+        found[grant.grantee].append(_tried(grant.grant_sql(), "undefined_object OR invalid_name"))
     return found
 
 
@@ -253,41 +211,9 @@ def _tried(statement: str, failures: str) -> str:
 
 async def revoke_parameters(session: Session, role: str) -> list[str]:
     """Return statements that revoke a role's parameter privileges, which would prevent dropping the role."""
-    names = {row["parameter"] for row in await _rights(session) if row["grantee"] and row["name"] == role}
-    return [f"REVOKE ALL ON PARAMETER {parameter_name(name)} FROM {quote(role)} CASCADE;" for name in sorted(names)]
+    parameters = {grant.on for grant in await _parameter_grants(session) if grant.grantee == role}
+    return [f"REVOKE ALL ON {parameter} FROM {quote(role)} CASCADE;" for parameter in sorted(parameters)]
 
 
-async def _rights(session: Session) -> list[asyncpg.Record]:
-    if not await session.fetchval("SELECT pg_catalog.to_regclass('pg_catalog.pg_parameter_acl') IS NOT NULL"):
-        return []  # before PostgreSQL 15
-    return await session.fetch("""
-        SELECT parname AS parameter, a.grantee, pg_catalog.pg_get_userbyid(a.grantee) AS name,
-               a.privilege_type AS privilege, bool_or(a.is_grantable) AS grantable
-        FROM pg_catalog.pg_parameter_acl, pg_catalog.aclexplode(paracl) a
-        GROUP BY 1, 2, 3, 4 ORDER BY parname COLLATE "C", 4
-    """)
-
-
-async def _memberships(session: Session) -> str:
-    rows = await session.fetch(f"""
-        SELECT r.rolname AS role, m.rolname AS member, to_jsonb(a) AS options
-        FROM pg_catalog.pg_auth_members a
-        JOIN pg_catalog.pg_roles r ON r.oid = a.roleid AND r.rolname !~ '^matriarch_'
-        JOIN (SELECT oid, rolname FROM pg_catalog.pg_roles WHERE {_OURS}) m ON m.oid = a.member
-        ORDER BY 1, 2, a.grantor
-    """)  # noqa: S608 - made of constants
-    merged: dict[tuple[str, str], dict[str, bool]] = {}
-    for row in rows:  # A member may have a role from several grantors. It has the union of their options.
-        options = json.loads(row["options"])
-        seen = merged.setdefault((row["role"], row["member"]), {})
-        for key in ("admin_option", "inherit_option", "set_option"):  # the last two since PostgreSQL 16
-            if key in options:
-                seen[key] = seen.get(key, False) or options[key]
-    lines = []
-    for (role, member), options in sorted(merged.items()):
-        words = [f"{key.removesuffix('_option').upper()} {str(value).upper()}" for key, value in options.items()]
-        if list(options) == ["admin_option"]:  # Before PostgreSQL 16, the option has no FALSE form.
-            words = ["ADMIN OPTION"] if options["admin_option"] else []
-        grant = f"GRANT {quote(role)} TO {quote(member)}"
-        lines.append(f"{grant} WITH {', '.join(words)};" if words else f"{grant};")
-    return "\n".join(lines)
+async def _parameter_grants(session: Session) -> list[Grant]:
+    return await read_grants(session, ON_PARAMETERS) if session.get_server_version().major >= 15 else []

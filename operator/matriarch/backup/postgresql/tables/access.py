@@ -15,6 +15,8 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.table_names import COPY_MARK, MAX_NAME_BYTES, TableName
 from matriarch.postgres.sql import quote
+from matriarch.sql.grants import ON_RELATIONS, read_grants, revoke_grants
+from matriarch.sql.roles import read_stored_settings
 from matriarch.sql.server import Session
 
 _OTHER_TABLE = """
@@ -22,21 +24,11 @@ _OTHER_TABLE = """
     WHERE nspname = $1 AND relkind IN ('r', 'p', 'v', 'm', 'f')
       AND NOT starts_with(coalesce(obj_description(c.oid, 'pg_class'), ''), $2) LIMIT 1
 """
-_SEARCH_PATHS = """
-    SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting
-    WHERE starts_with(setting, 'search_path=')
-      AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-"""
 _MAY_CREATE = """
     SELECT coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = $1),
                     has_database_privilege(current_database(), 'CREATE'))
 """
-_GRANTEES = """
-    SELECT DISTINCT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
-    FROM pg_class c, LATERAL (SELECT relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = c.oid) a (acl),
-         aclexplode(acl)
-    WHERE c.oid = $1::text::regclass AND grantee <> relowner
-"""
+_GRANTED_TO_OTHERS = "c.oid = $1::text::regclass AND grantee <> owner"
 _ADDITIONS = """
     SELECT 'trigger' FROM pg_trigger WHERE tgrelid = $1::text::regclass
     UNION ALL SELECT 'policy' FROM pg_policy WHERE polrelid = $1::text::regclass
@@ -60,7 +52,8 @@ async def check_schema(live: Session, schema: str) -> None:
     if other := await live.fetchval(_OTHER_TABLE, schema, COPY_MARK):
         message = f"The schema {schema} has live tables such as {other}, whose grants could reach the copies. {advice}"
         raise Refused(message, reason=Reason.TARGET_NOT_EMPTY)
-    paths = ",".join(["public", *(path for (path,) in await live.fetch(_SEARCH_PATHS))])
+    settings = await read_stored_settings(live, ["", await live.fetchval("SELECT current_database()")])
+    paths = ",".join(["public", *(each.value for each in settings if each.name == "search_path")])
     is_role = await live.fetchval("SELECT true FROM pg_roles WHERE rolname = $1", schema)  # "$user"
     if is_role or {schema, quote(schema)} & set(re.split(r",\s*", paths)):
         message = f"The schema {schema} is on a search path, so the application could write to a copy. {advice}"
@@ -106,14 +99,13 @@ async def restrict(live: Session, copy: TableName, access: CopyAccess) -> None:
         await live.execute(f"ALTER TABLE {copy.sql} ENABLE ROW LEVEL SECURITY")
     if access.forced_row_security:
         await live.execute(f"ALTER TABLE {copy.sql} FORCE ROW LEVEL SECURITY")
-    for (grantee,) in await live.fetch(_GRANTEES, copy.sql):
-        await live.execute(f"REVOKE ALL ON {copy.sql} FROM {grantee} CASCADE")
+    await revoke_grants(live, ON_RELATIONS, _GRANTED_TO_OTHERS, copy.sql)
 
 
 async def require_private(live: Session, copy: TableName) -> None:
     """Raise Refused if an event trigger has opened a way to the rows. Only a superuser can switch those off."""
-    added = "grant" if await live.fetch(_GRANTEES, copy.sql) else await live.fetchval(_ADDITIONS, copy.sql)
-    if added:
+    grants = await read_grants(live, ON_RELATIONS, _GRANTED_TO_OTHERS, copy.sql)
+    if added := "grant" if grants else await live.fetchval(_ADDITIONS, copy.sql):
         raise Refused(
             f"An event trigger added a {added} to {copy.sql}, which could expose its rows. Connect as a superuser.",
             reason=Reason.PERMISSION_DENIED,
