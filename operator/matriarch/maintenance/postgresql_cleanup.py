@@ -25,7 +25,9 @@ from matriarch.decide.maintenance.expiry import RowState
 from matriarch.maintenance.cleanup import Deletion
 from matriarch.maintenance.pace import Pace
 from matriarch.maintenance.postgresql_target import PostgresTarget
-from matriarch.postgres.sql import literal
+from matriarch.postgres.sql import literal, quote_list
+from matriarch.sql.catalog import IN_TREES
+from matriarch.sql.keys import ForeignKey, read_foreign_keys
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Session
 
@@ -40,24 +42,12 @@ LOCKED = (asyncpg.LockNotAvailableError, asyncpg.DeadlockDetectedError)
 
 _Address = tuple[str, str]  # tableoid and ctid, as text
 
-_SIZE = """
-    WITH RECURSIVE tree (oid) AS (
-        SELECT $1::oid UNION SELECT inhrelid FROM pg_catalog.pg_inherits JOIN tree ON inhparent = tree.oid)
-    SELECT count(*), coalesce(max(pg_catalog.pg_relation_size(oid)), 0) / current_setting('block_size')::int FROM tree
+_SIZE = f"""
+    SELECT count(*), coalesce(max(pg_catalog.pg_relation_size(oid)), 0) / current_setting('block_size')::int
+    FROM pg_catalog.pg_class c WHERE {IN_TREES}
 """
-_KEY_COLUMNS = """(
-    SELECT string_agg(quote_ident(attname), ', ' ORDER BY array_position({1}, attnum))
-    FROM pg_catalog.pg_attribute WHERE attrelid = {0} AND attnum = ANY ({1}))"""
 # A partition's copy of its parent's foreign key would count the same rows again.
-_REFERENCES = f"""
-    SELECT conrelid::regclass::text, {_KEY_COLUMNS.format("conrelid", "conkey")},
-           confrelid::regclass::text, {_KEY_COLUMNS.format("confrelid", "confkey")},
-           CASE confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT'
-                ELSE 'RESTRICT' END
-    FROM pg_catalog.pg_constraint k WHERE contype = 'f' AND NOT EXISTS (
-        SELECT FROM pg_catalog.pg_constraint p WHERE p.oid = k.conparentid AND p.confrelid = k.confrelid)
-    ORDER BY 1, conname
-"""
+_COUNTED_ONCE = "NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = k.conparentid AND p.confrelid = k.confrelid)"
 # The server catches the errors, so that many referenced rows do not flood its log. The report gets no message of a
 # trigger, which may contain a row's values.
 _DELETE_EACH = """
@@ -102,7 +92,7 @@ class PostgresExpiringTable:
     async def count_rows(self) -> Counter[RowState]:
         target, activity = self.target, f"Looking for expired rows in {self.cleanup.label}"
         await self.pace.proceed(activity)
-        ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, target.oid)
+        ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, [target.oid])
         step = max(1, ROWS_PER_SCAN // ROWS_PER_PAGE // partitions)  # A range covers these pages of every partition.
         query = f"""
             SELECT CASE WHEN {target.expired} THEN {RowState.EXPIRED}
@@ -150,7 +140,9 @@ class PostgresExpiringTable:
 
     async def count_cascades(self) -> list[tuple[Cascade, int | None]]:
         ((table,),) = await self._fetch(BATCH_TIMEOUT, "SELECT $1::oid::regclass::text", self.target.oid)
-        references = [Reference(*row) for row in await self._fetch(BATCH_TIMEOUT, _REFERENCES)]
+        async with self._transaction(BATCH_TIMEOUT):
+            keys = await read_foreign_keys(self.session, _COUNTED_ONCE)
+        references = [_reference(key) for key in sorted(keys, key=lambda key: key.child.label) if key.is_enforced]
         return [(each, await self._count(each)) for each in find_cascades(table, self.target.expired, references)]
 
     async def _count(self, cascade: Cascade) -> int | None:
@@ -229,6 +221,11 @@ class PostgresExpiringTable:
         async with all_rows_visible(self.session, [self.target.oid]):
             yield
             await self.session.execute("SET CONSTRAINTS ALL IMMEDIATE")  # ALTER TABLE refuses pending triggers.
+
+
+def _reference(key: ForeignKey) -> Reference:
+    child, parent = key.child.printed_name, key.parent.printed_name
+    return Reference(child, quote_list(key.columns), parent, quote_list(key.parent_columns), key.on_delete)
 
 
 def _set_timeouts(seconds: float) -> str:

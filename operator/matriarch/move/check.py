@@ -184,7 +184,7 @@ class Check:
         self.tracker.note = f"keys of {plan.name}"
         by_oid = {other.target.oid: other for other in plans}
         for foreign_key in plan.target.foreign_keys:
-            parent = by_oid.get(foreign_key.parent_oid)
+            parent = by_oid.get(foreign_key.parent.oid)
             columns = plan.source_columns(foreign_key.columns)
             # PostgreSQL validates a key with a side that is not moved at the end of the load.
             if parent and columns and (parent_columns := parent.source_columns(foreign_key.parent_columns)):

@@ -22,7 +22,6 @@ from matriarch.move.findings import format_key
 from matriarch.move.large_values import encode_large_row
 from matriarch.move.plan import TablePlan
 from matriarch.move.source import Source
-from matriarch.move.target import TargetTable
 from matriarch.move.values import LargeValue
 from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
@@ -31,19 +30,15 @@ from matriarch.sql.application import (
     application_settings,
     with_function_paths,
 )
+from matriarch.sql.catalog import Table
+from matriarch.sql.keys import FROM_OR_TO, read_foreign_keys
+from matriarch.sql.sequences import advance
 from matriarch.sql.server import Session
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
 BATCH_BYTES = 128 << 10
 
 # Each query returns the statement that removes an obstacle to the load, and the statement that restores it.
-_FOREIGN_KEYS = """
-    SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname),
-           format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
-                  conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint'))
-    FROM pg_constraint WHERE contype = 'f' AND conparentid = 0 AND (conrelid = ANY($1) OR confrelid = ANY($1))
-    ORDER BY oid
-"""
 # An index stays in place if it has a property that its definition does not include.
 _INDEXES = """
     SELECT format('DROP INDEX %s', indexrelid::regclass), pg_get_indexdef(indexrelid)
@@ -66,26 +61,15 @@ _TRIGGERS = """
                   CASE tgenabled WHEN 'A' THEN 'ALWAYS' END, tgname)
     FROM pg_trigger WHERE tgrelid = ANY($1) AND NOT tgisinternal AND tgenabled IN ('O', 'A')
 """
-_RELATED = """
-    SELECT ARRAY(SELECT unnest(ARRAY[conrelid, confrelid]) FROM pg_constraint
-                 WHERE contype = 'f' AND (conrelid = ANY($1) OR confrelid = ANY($1)))
-"""
 _PARTITIONS = "SELECT ARRAY(SELECT relid::oid FROM unnest($1::oid[]) AS parent, pg_partition_tree(parent))"
-_ADVANCE_SEQUENCE = """
-    SELECT setval(seqrelid, least($2, seqmax)) FROM pg_sequence, {sequence}
-    WHERE seqrelid = $1::text::regclass AND seqincrement > 0 AND $2 >= last_value
-"""
 
 
-async def advance_sequence(session: Session, sequence: str, highest: int | None) -> None:
-    """Continue after `highest`, unless the sequence is further ahead. PostgreSQL has quoted its name."""
-    await session.execute(_ADVANCE_SEQUENCE.format(sequence=sequence), sequence, highest)
-
-
-async def tables_read_by_load(session: Session, tables: Sequence[TargetTable]) -> set[int]:
+async def tables_read_by_load(session: Session, tables: Sequence[Table]) -> set[int]:
     """Return the tables, their partitions, and the other side of each foreign key that the load validates."""
     oids = [table.oid for table in tables]
-    return {*oids, *await session.fetchval(_PARTITIONS, oids), *await session.fetchval(_RELATED, oids)}
+    keys = await read_foreign_keys(session, "conrelid = ANY ($1) OR confrelid = ANY ($1)", oids)
+    related = (end.oid for key in keys for end in (key.child, key.parent))
+    return {*oids, *await session.fetchval(_PARTITIONS, oids), *related}
 
 
 async def read_row_settings(session: Session, schema: str) -> dict[str, str]:
@@ -96,7 +80,7 @@ async def read_row_settings(session: Session, schema: str) -> dict[str, str]:
 
 async def prepare_tables(
     session: Session,
-    tables: Sequence[TargetTable],
+    tables: Sequence[Table],
     settings: Mapping[str, str],
     *,
     disable_triggers: bool,
@@ -107,7 +91,7 @@ async def prepare_tables(
     The transaction has `settings` until the last of those statements.
     """
     oids = [table.oid for table in tables]
-    steps = [tuple(step) for step in await session.fetch(_FOREIGN_KEYS, oids)]
+    steps = [(key.drop_sql(), key.add_sql()) for key in await read_foreign_keys(session, FROM_OR_TO, oids)]
     steps += [
         (drop, with_function_paths(create, settings["search_path"]))
         for drop, create in await session.fetch(_INDEXES, oids)
@@ -172,5 +156,6 @@ def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan)
 async def advance_sequences(session: Session, source: Source, plan: TablePlan) -> None:
     """Advance the table's sequences past every ID that SQLite has given out. A sequence never moves back."""
     for name, column in plan.columns.items():
-        if column.sequence is not None and (highest := source.highest_id(plan.source, name)) is not None:
-            await advance_sequence(session, column.sequence, highest)
+        for sequence in column.sequences:
+            if sequence.increment > 0 and (highest := source.highest_id(plan.source, name)) is not None:
+                await advance(session, sequence, highest)

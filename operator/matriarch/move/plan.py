@@ -68,7 +68,7 @@ class TablePlan:
         moved = set(self.target_columns)
         return not self.target.partition_triggers and not any(
             column.type.may_run_user_code or (column.has_default and not column.generated and column.name not in moved)
-            for column in self.target.columns
+            for column in self.target.typed_columns
         )
 
     def read_batches(self, source: Source, batch_bytes: int) -> Iterator[list[Row]]:
@@ -195,7 +195,7 @@ def _match_columns(
     source: SourceTable, target: TargetTable, options: Options, findings: Findings
 ) -> dict[str, TargetColumn]:
     table = source.name
-    unmatched = {column.name: column for column in target.columns if not column.generated}
+    unmatched = {column.name: column for column in target.typed_columns if not column.generated}
     moved = [name for name in source.columns if f"{table}.{name}" not in options.skip]
     matches = _match({name: options.target_name(table, name) for name in moved}, unmatched, options)
     columns = {}

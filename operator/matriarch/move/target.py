@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
@@ -11,10 +12,15 @@ import asyncpg
 from matriarch.move.column_type import ColumnType
 from matriarch.move.values import ConversionError
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql import catalog
+from matriarch.sql.catalog import Column, Table
 from matriarch.sql.copy import read_copy_text
+from matriarch.sql.keys import FROM_OR_TO, ForeignKey, read_foreign_keys, read_keys
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.rows import Checksum
+from matriarch.sql.sequences import SequenceFacts, read_sequence_uses
 from matriarch.sql.server import Server, Session
+from matriarch.sql.user_objects import USER_TABLE
 
 INPUT_ERRORS = (
     asyncpg.DataError,
@@ -23,17 +29,14 @@ INPUT_ERRORS = (
     asyncpg.PostgresSyntaxError,  # from tsvector and hstore
 )
 
-_TABLES = """
-    SELECT c.oid, c.relname, c.relkind = 'p' AS partitioned, pg_has_role(c.relowner, 'USAGE') AS owned,
+_TRIGGERS = """
+    SELECT c.oid,
            ARRAY(SELECT tgname::text FROM pg_trigger  -- 4: INSERT, 32: TRUNCATE
                  WHERE tgrelid = c.oid AND NOT tgisinternal AND tgenabled IN ('O', 'A') AND tgtype & (4 | 32) <> 0
                  ORDER BY 1) AS triggers,
            EXISTS (SELECT FROM pg_partition_tree(c.oid) JOIN pg_trigger ON tgrelid = relid
                    WHERE level > 0 AND NOT tgisinternal) AS partition_triggers
-    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = $1 AND c.relkind IN ('r', 'p') AND NOT c.relispartition
-      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')
-    ORDER BY c.relname
+    FROM unnest($1::oid[]) c (oid)
 """
 
 _TYPE = """
@@ -51,34 +54,6 @@ _TYPE = """
     FROM typed JOIN pg_type t ON t.oid = type AND typtype <> 'd'
 """
 
-_COLUMNS = """
-    SELECT a.attname, a.attnotnull, a.atttypid, a.atttypmod, a.attgenerated <> '' AS generated,
-           a.atthasdef OR a.attidentity <> '' AS has_default,
-           coalesce(pg_get_serial_sequence(a.attrelid::regclass::text, a.attname), (
-               SELECT min(s.seqrelid::regclass::text) FROM pg_attrdef f
-               JOIN pg_depend d ON d.classid = f.tableoid AND d.objid = f.oid AND d.refclassid = 'pg_class'::regclass
-               JOIN pg_sequence s ON s.seqrelid = d.refobjid
-               WHERE f.adrelid = a.attrelid AND f.adnum = a.attnum)) AS sequence
-    FROM pg_attribute a WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped
-    ORDER BY a.attnum
-"""
-
-_NAMES = """
-    ARRAY(SELECT attname::text FROM unnest({numbers}) WITH ORDINALITY AS k (number, position)
-          JOIN pg_attribute ON attrelid = {table} AND attnum = number ORDER BY position)
-"""
-
-_FOREIGN_KEYS = f"""
-    SELECT confrelid, {_NAMES.format(numbers="conkey", table="conrelid")},
-           {_NAMES.format(numbers="confkey", table="confrelid")}
-    FROM pg_constraint WHERE conrelid = $1 AND contype = 'f' AND conparentid = 0 ORDER BY conname
-"""  # noqa: S608 - made of constants
-
-_UNIQUE_KEYS = f"""
-    SELECT {_NAMES.format(numbers="(indkey::int2[])[:indnkeyatts - 1]", table="indrelid")}
-    FROM pg_index WHERE indrelid = $1 AND indisunique AND indexprs IS NULL AND indpred IS NULL
-"""  # noqa: S608 - made of constants
-
 
 @dataclass(frozen=True, slots=True)
 class TargetColumn:
@@ -87,37 +62,16 @@ class TargetColumn:
     not_null: bool = False
     has_default: bool = False
     generated: bool = False
-    sequence: str | None = None  # qualified and quoted
+    sequences: Sequence[SequenceFacts] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ForeignKey:
-    parent_oid: int
-    columns: Sequence[str]
-    parent_columns: Sequence[str]
-
-
-@dataclass(frozen=True, slots=True)
-class TargetTable:
-    oid: int
-    schema: str
-    name: str
-    columns: Sequence[TargetColumn]
-    foreign_keys: Sequence[ForeignKey] = ()
-    unique_keys: Sequence[Sequence[str]] = ()
-    triggers: Sequence[str] = ()  # those that a load would fire
-    owned: bool = True
-    partitioned: bool = False
-    partition_triggers: bool = False
-
-    @property
-    def identifier(self) -> str:
-        return f"{quote(self.schema)}.{quote(self.name)}"
-
-    @property
-    def own_rows(self) -> str:
-        """The table with its partitions, but without the tables that inherit from it."""
-        return self.identifier if self.partitioned else f"ONLY {self.identifier}"
+@dataclass(frozen=True, kw_only=True)
+class TargetTable(Table):
+    typed_columns: Sequence[TargetColumn]
+    foreign_keys: Sequence[ForeignKey]  # like `unique_keys`, only those that SQLite can check by equal values
+    unique_keys: Sequence[Sequence[str]]
+    triggers: Sequence[str]  # those that a load would fire
+    partition_triggers: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,30 +83,33 @@ class ValueDigest:
 
 
 async def read_tables(session: Session, schema: str) -> list[TargetTable]:
-    types: dict[tuple[int, int], tuple[ColumnType, bool]] = {}
+    tables = await catalog.read_tables(session, f"{USER_TABLE} AND n.nspname = $1 AND NOT c.relispartition", schema)
+    oids = [table.oid for table in tables]
+    keys, uses = await read_keys(session, oids), await read_sequence_uses(session, oids)
+    triggers = {row["oid"]: row for row in await session.fetch(_TRIGGERS, oids)}
+    declared = {(column.type_oid, column.modifier) for table in tables for column in table.columns}
+    types = {each: await _read_type(session, *each) for each in declared}
+    foreign_keys = defaultdict(list)
+    for key in await read_foreign_keys(session, FROM_OR_TO, oids):
+        if key.is_enforced and not key.is_temporal:
+            foreign_keys[key.child.oid].append(key)
 
-    async def describe(row: asyncpg.Record) -> TargetColumn:
-        key = row["atttypid"], row["atttypmod"]
-        if key not in types:
-            types[key] = await _read_type(session, *key)
-        kind, domain_not_null = types[key]
-        not_null = row["attnotnull"] or domain_not_null
-        return TargetColumn(row["attname"], kind, not_null, row["has_default"], row["generated"], row["sequence"])
+    def describe(table: Table, column: Column) -> TargetColumn:
+        kind, domain_not_null = types[column.type_oid, column.modifier]
+        not_null = column.not_null or domain_not_null
+        sequences = tuple(use.sequence for use in uses[table.oid] if use.column == column.name)
+        return TargetColumn(column.name, kind, not_null, column.has_default, column.generated, sequences)
 
     return [
         TargetTable(
-            oid=row["oid"],
-            schema=schema,
-            name=row["relname"],
-            columns=[await describe(column) for column in await session.fetch(_COLUMNS, row["oid"])],
-            foreign_keys=[ForeignKey(*key) for key in await session.fetch(_FOREIGN_KEYS, row["oid"])],
-            unique_keys=[key[0] for key in await session.fetch(_UNIQUE_KEYS, row["oid"])],
-            triggers=row["triggers"],
-            owned=row["owned"],
-            partitioned=row["partitioned"],
-            partition_triggers=row["partition_triggers"],
+            **vars(table),
+            typed_columns=[describe(table, column) for column in table.columns],
+            foreign_keys=foreign_keys[table.oid],
+            unique_keys=[key.columns for key in keys[table.oid] if key.is_plain and not key.is_exclusion],
+            triggers=triggers[table.oid]["triggers"],
+            partition_triggers=triggers[table.oid]["partition_triggers"],
         )
-        for row in await session.fetch(_TABLES, schema)
+        for table in tables
     ]
 
 
@@ -174,7 +131,7 @@ async def read_money_scale(server: Server) -> int:
         session.terminate()
 
 
-async def has_rows(session: Session, table: TargetTable) -> bool:
+async def has_rows(session: Session, table: Table) -> bool:
     async with all_rows_visible(session, [table.oid]):
         return bool(await session.fetchval(f"SELECT EXISTS (SELECT FROM {table.own_rows})"))  # noqa: S608
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.postgres.sql import quote
+from matriarch.sql import catalog
+from matriarch.sql.keys import UniqueKey, read_keys, replica_identity_key
 from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_RELATION, USER_SCHEMA
 
 GUARD = "matriarch_import_guard"
-USER_SCHEMAS = "(SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$|matriarch_import$)')"
+IMPORTED_SCHEMAS = f"(SELECT oid FROM pg_namespace n WHERE {USER_SCHEMA} AND n.nspname <> 'matriarch_import')"
 
 
 def user_object(alias: str, namespace: str = "") -> str:
@@ -16,38 +18,20 @@ def user_object(alias: str, namespace: str = "") -> str:
     return (
         f"{alias}.oid >= 16384 AND ({alias}.tableoid, {alias}.oid) NOT IN (SELECT classid, objid FROM pg_depend "
         "WHERE deptype = 'e' OR deptype = 'i' AND classid <> 'pg_class'::regclass)"
-    ) + (f" AND {alias}.{namespace} IN {USER_SCHEMAS}" if namespace else "")
+    ) + (f" AND {alias}.{namespace} IN {IMPORTED_SCHEMAS}" if namespace else "")
 
 
-USER_RELATION = user_object("c", "relnamespace")
-USER_TABLE = f"c.relkind IN ('r', 'p') AND {USER_RELATION}"
-COLUMNS = "pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped"
+IMPORTED_RELATION = f"{USER_RELATION} AND c.relnamespace IN {IMPORTED_SCHEMAS}"
+IMPORTED_TABLE = f"c.relkind IN ('r', 'p') AND {IMPORTED_RELATION}"
+STORES_ROWS = f"c.relkind = 'r' AND {IMPORTED_RELATION}"
 
 # The binary form of these types is the same in every version, and contains no OID.
 _BINARY_TYPES = (
     "{bool,int2,int4,int8,float4,float8,numeric,text,varchar,bpchar,bytea,uuid,date,timestamp,timestamptz,json,jsonb}"
 )
-_GENERATED_KEY = f"EXISTS (SELECT FROM {COLUMNS} AND attgenerated <> '' AND attnum = ANY (indkey))"
-_TABLES = f"""
-    SELECT nspname AS schema, relname AS name, pg_get_userbyid(relowner) AS owner,
-        array(SELECT attname::text FROM {COLUMNS} AND attgenerated = '' ORDER BY attnum) AS columns,
-        coalesce(pg_table_size(c.oid), 0) AS size, greatest(reltuples, 0)::bigint AS rows,
-        NOT EXISTS (SELECT FROM {COLUMNS} AND atttypid <> ALL ('{_BINARY_TYPES}'::regtype[])) AS binary,
-        relreplident::text AS replica_identity,
-        EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate AND NOT {_GENERATED_KEY}
-                AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END) AS has_key,
-        (SELECT i.relname FROM pg_index JOIN pg_class i ON i.oid = indexrelid
-         WHERE indrelid = c.oid AND indisvalid AND indisunique AND indimmediate AND indpred IS NULL AND indexprs IS NULL
-           AND NOT {_GENERATED_KEY} AND NOT EXISTS (SELECT FROM {COLUMNS} AND NOT attnotnull AND attnum = ANY (indkey))
-         ORDER BY NOT indisprimary, indnatts, 1 LIMIT 1) AS unique_index,
-        EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate) AS has_primary_key,
-        EXISTS (SELECT FROM {COLUMNS} AND attgenerated <> '') AS has_generated_column
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' AND {USER_RELATION}
-    ORDER BY size DESC, 1, 2
-"""
 _MATERIALIZED_VIEWS = f"""
     WITH RECURSIVE reads (view, relation) AS (
-        SELECT c.oid, c.oid FROM pg_class c WHERE relkind = 'm' AND relispopulated AND {USER_RELATION}
+        SELECT c.oid, c.oid FROM pg_class c WHERE relkind = 'm' AND relispopulated AND {IMPORTED_RELATION}
         UNION
         SELECT view, refobjid FROM reads JOIN pg_rewrite r ON ev_class = relation
         JOIN pg_depend ON (classid, objid) = (r.tableoid, r.oid) AND refclassid = 'pg_class'::regclass)
@@ -55,30 +39,29 @@ _MATERIALIZED_VIEWS = f"""
 """
 
 
-@dataclass(frozen=True, slots=True)
-class ImportedTable:
+@dataclass(frozen=True, kw_only=True)
+class ImportedTable(catalog.Table):
     """A table that stores rows. Partitions and inheriting tables are listed individually."""
 
-    schema: str
-    name: str
-    owner: str
-    columns: list[str]  # without generated ones
     size: int
-    rows: int  # an estimate
     binary: bool
-    replica_identity: str
-    has_key: bool  # Its replica identity is a usable index.
-    unique_index: str | None  # an index that could be its replica identity
-    has_primary_key: bool
-    has_generated_column: bool
+    keys: list[UniqueKey]
 
     @property
-    def identifier(self) -> str:
-        """Return the name for SQL. It is always quoted, because the keywords differ between versions."""
-        return quote(self.schema, self.name)
+    def has_key(self) -> bool:
+        """Return whether its replica identity is a usable index."""
+        key = replica_identity_key(self, self.keys)
+        return key is not None and key.can_be_replica_identity
 
-    def __str__(self) -> str:
-        return f"{self.schema}.{self.name}"
+    @property
+    def unique_index(self) -> str | None:
+        """Return the best index that could be its replica identity."""
+        usable = [key for key in self.keys if key.can_be_replica_identity]
+        return min(usable, key=lambda key: (not key.is_primary, len(key.columns), key.name)).name if usable else None
+
+    @property
+    def has_primary_key(self) -> bool:
+        return any(key.is_primary and key.is_immediate for key in self.keys)
 
     @property
     def needs_identity(self) -> bool:
@@ -93,11 +76,22 @@ async def names(session: Session, query: str, *arguments: object) -> list[str]:
 
 async def read_tables(session: Session) -> list[ImportedTable]:
     """Return the tables, the largest first."""
-    return [ImportedTable(**dict(row)) for row in await session.fetch(_TABLES)]
+    tables = await catalog.read_tables(session, STORES_ROWS)
+    sizes, keys = await catalog.read_sizes(session, tables), await read_keys(session, (table.oid for table in tables))
+    binary_types = await session.fetchval(f"SELECT '{_BINARY_TYPES}'::regtype[]::oid[]")
+    return [
+        ImportedTable(
+            **vars(table),
+            size=sizes[table.oid],
+            binary=all(column.type_oid in binary_types for column in table.columns),
+            keys=keys[table.oid],
+        )
+        for table in sorted(tables, key=lambda table: -sizes[table.oid])
+    ]
 
 
 async def relations(session: Session, condition: str) -> list[str]:
-    query = f"SELECT c.oid::regclass::text FROM pg_class c WHERE {USER_RELATION} AND ({condition}) ORDER BY 1"
+    query = f"SELECT c.oid::regclass::text FROM pg_class c WHERE {IMPORTED_RELATION} AND ({condition}) ORDER BY 1"
     return await names(session, query)
 
 

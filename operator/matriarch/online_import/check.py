@@ -12,7 +12,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
-from matriarch.online_import.catalog import USER_RELATION, names, read_tables, relations, user_object
+from matriarch.online_import.catalog import IMPORTED_RELATION, names, read_tables, relations, user_object
 from matriarch.online_import.check_contents import about, check_contents
 from matriarch.online_import.check_servers import read_replication_facts, replication_obstacles
 from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options
@@ -26,7 +26,7 @@ from matriarch.postgres.config.preload import AT_START
 OLDEST_SOURCE, OLDEST_TARGET = 13, 15
 
 _SIZE = f"""SELECT coalesce(sum(pg_total_relation_size(c.oid)), 0)::bigint FROM pg_class c
-            WHERE relkind IN ('r', 'm') AND {USER_RELATION}"""
+            WHERE relkind IN ('r', 'm') AND {IMPORTED_RELATION}"""
 _OWNS_DATABASE = """
     SELECT pg_has_role(datdba, 'USAGE') AND has_database_privilege(oid, 'CREATE')
        AND has_database_privilege(oid, 'TEMP')

@@ -7,16 +7,16 @@ from dataclasses import replace
 
 import asyncpg
 
-from matriarch.backup.postgresql.logical.fingerprint import LEAVES_CHANGE
 from matriarch.online_import import description
-from matriarch.online_import.catalog import GUARD, USER_RELATION, ImportedTable, names, user_object
+from matriarch.online_import.catalog import GUARD, IMPORTED_RELATION, ImportedTable, names, user_object
 from matriarch.online_import.model import Finding
 from matriarch.online_import.side import Side
 from matriarch.postgres.sql import quote
+from matriarch.sql.catalog import HASHED_ON_ENUM
 
 
 def _relations(condition: str) -> str:
-    return f"SELECT c.oid::regclass::text FROM pg_class c WHERE {USER_RELATION} AND {condition} ORDER BY 1"
+    return f"SELECT c.oid::regclass::text FROM pg_class c WHERE {IMPORTED_RELATION} AND {condition} ORDER BY 1"
 
 
 _USE_BACKUP = "Remove them, or use `matriarch backup` and `matriarch restore` instead."
@@ -38,7 +38,7 @@ _ALWAYS = {
     Finding(
         "obstacle", "HashPartitionOnEnum", "Rows would belong to other partitions, because the hash key is an enum",
         "Use `matriarch backup` and `matriarch restore` instead.",
-    ): _relations(f"relkind = 'r' AND relispartition AND {LEAVES_CHANGE}"),
+    ): _relations(f"relkind = 'r' AND {HASHED_ON_ENUM}"),
     Finding("obstacle", "UnsupportedObject", "Functions in untrusted languages would run as the server", _USE_BACKUP):
         f"""SELECT o.oid::regprocedure::text FROM pg_proc o JOIN pg_language l ON l.oid = prolang
             WHERE NOT lanpltrusted AND prokind <> 'a' AND {user_object("o", "pronamespace")}""",
@@ -81,7 +81,7 @@ _EXPRESSIONS = f"""
           UNION ALL SELECT adrelid, adbin FROM pg_attrdef d
                     JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) AND attgenerated <> ''
     ) e (relation, expression) JOIN pg_class c ON c.oid = relation
-    WHERE relkind = 'r' AND {USER_RELATION} AND expression::text ~ 'funcid [0-9]{{5}}'
+    WHERE relkind = 'r' AND {IMPORTED_RELATION} AND expression::text ~ 'funcid [0-9]{{5}}'
 """
 
 

@@ -11,7 +11,14 @@ import json
 import re
 from collections.abc import Mapping
 
-from matriarch.online_import.catalog import GUARD, USER_RELATION, USER_SCHEMAS, USER_TABLE, names, user_object
+from matriarch.online_import.catalog import (
+    GUARD,
+    IMPORTED_RELATION,
+    IMPORTED_SCHEMAS,
+    IMPORTED_TABLE,
+    names,
+    user_object,
+)
 from matriarch.online_import.side import Side
 from matriarch.postgres.sql import literal
 from matriarch.sql.rows import row_hash
@@ -79,7 +86,7 @@ _EXACT = {
     ),
 }
 _VERSION_DEPENDENT = {
-    "schema": ("nspname", _access("nspowner", "nspacl", "'n'"), f"pg_namespace WHERE oid IN {USER_SCHEMAS}"),
+    "schema": ("nspname", _access("nspowner", "nspacl", "'n'"), f"pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}"),
     "extension": ("extname", "extversion, extnamespace::regnamespace", "pg_extension"),
     "options of": (_RELATION, "reloptions", "relations c WHERE reloptions IS NOT NULL"),
     "partitioning of": (
@@ -151,7 +158,7 @@ _VERSION_DEPENDENT = {
     ),
 }
 _DESCRIBE = f"""
-    WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {USER_RELATION}
+    WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {IMPORTED_RELATION}
                        AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
 """ + " UNION ALL ".join(
     f"""SELECT '{kind}', ({name})::text COLLATE "C", {row_hash(definition)}::text FROM {rows}"""
@@ -173,7 +180,7 @@ _EXTENSION_TABLES = """
 """
 # A table rewrite, a lifted guard or a changed publication can alter rows without replicating them.
 _TABLE_VERSIONS = f"""
-    WITH tables AS (SELECT c.oid FROM pg_class c WHERE {USER_TABLE})
+    WITH tables AS (SELECT c.oid FROM pg_class c WHERE {IMPORTED_TABLE})
     SELECT (count(*), sum(version::text::bigint))::text FROM (
         SELECT xmin FROM pg_attribute WHERE attnum > 0 AND attrelid IN (TABLE tables)
         UNION ALL SELECT xmin FROM pg_trigger WHERE tgname = '{GUARD}'

@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.online_import.catalog import GUARD, USER_TABLE
+from matriarch.online_import.catalog import GUARD, IMPORTED_TABLE
 from matriarch.online_import.model import FAILED
 from matriarch.online_import.side import APPLICATION, BYPASS_SETTING, LOCK_CLASS, Side
 from matriarch.postgres.sql import quote
@@ -48,7 +48,7 @@ CREATE = f"""
 """
 _TRIGGERS = f"""
     SELECT c.oid::regclass::text, t.tgenabled::text FROM pg_class c
-    LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgname = '{GUARD}' WHERE {USER_TABLE} ORDER BY c.oid
+    LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgname = '{GUARD}' WHERE {IMPORTED_TABLE} ORDER BY c.oid
 """
 _CLIENTS = f"""
     FROM pg_stat_activity a JOIN pg_roles r ON r.oid = usesysid

@@ -73,7 +73,7 @@ async def copy_from_start(run: ImportRun) -> None:
             await schema.create_tables(run, *sections)
             await target.session.executemany(
                 "INSERT INTO matriarch_import.tables VALUES ($1, $2, $3, false)",
-                [(table.identifier, table.size, table.rows) for table in tables],
+                [(table.identifier, table.size, table.estimated_rows or 0) for table in tables],
             )
             state.schema_digest, state.copy_started = digest, time.time()
             await write_state(target, state)
@@ -169,7 +169,7 @@ async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: Im
         left -= counted
 
     name = table.schema, table.name
-    await copy_rows(reader, writer, name, table.columns, binary=table.binary, freeze=True, on_chunk=count)
+    await copy_rows(reader, writer, name, table.copied_columns, binary=table.binary, freeze=True, on_chunk=count)
     run.tracker.count(left)
 
 

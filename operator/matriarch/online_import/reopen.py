@@ -4,8 +4,9 @@ It is stored in the database, so a restored backup has it too. Replication does 
 closed side are therefore behind its rows.
 """
 
-from matriarch.online_import.catalog import USER_RELATION
+from matriarch.online_import.catalog import IMPORTED_RELATION
 from matriarch.online_import.guard import ROUTE_SETTING
+from matriarch.sql.sequences import FED_COLUMNS
 
 _LINK = "'^import_[0-9a-f]{12}(_back)?$'"
 
@@ -41,15 +42,11 @@ CREATE = f"""
             EXECUTE format('DROP PUBLICATION %I', link);
         END LOOP;
         FOR counter IN SELECT c.oid::regclass AS name, s.* FROM pg_sequence s JOIN pg_class c ON c.oid = seqrelid
-                       WHERE {USER_RELATION} AND pg_sequence_last_value('matriarch_import.closed') = 1 LOOP
+                       WHERE {IMPORTED_RELATION} AND pg_sequence_last_value('matriarch_import.closed') = 1 LOOP
             FOR fed IN
                 SELECT attrelid::regclass AS relation, attname FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
                 WHERE typcategory = 'N' AND (attrelid, attnum) IN (
-                    SELECT refobjid, refobjsubid FROM pg_depend
-                    WHERE (classid, objid) = ('pg_class'::regclass, counter.seqrelid)
-                    UNION SELECT adrelid, adnum FROM pg_attrdef d
-                    JOIN pg_depend ON (classid, objid) = (d.tableoid, d.oid)
-                    WHERE (refclassid, refobjid) = ('pg_class'::regclass, counter.seqrelid))
+                    SELECT relation, number FROM ({FED_COLUMNS}) uses WHERE sequence = counter.seqrelid)
             LOOP
                 EXECUTE format(
                     'SELECT setval($1, used::bigint) FROM %s, (SELECT %s(%3$I) FROM %4$s WHERE %3$I BETWEEN $2 AND $3) '

@@ -15,7 +15,7 @@ import asyncpg
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.backup.postgresql.logical.properties import read_properties
 from matriarch.common.error_text import safe_error_text
-from matriarch.online_import.catalog import USER_RELATION, USER_SCHEMAS, names, relations, user_object
+from matriarch.online_import.catalog import IMPORTED_RELATION, IMPORTED_SCHEMAS, names, relations, user_object
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
@@ -33,10 +33,10 @@ _WITHHELD = {"SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION"}
 # pg_shdepend omits the bootstrap superuser, so owners come from the catalogs.
 _ROLES_IN_USE = f"""
     WITH owners AS (
-        SELECT relowner FROM pg_class c WHERE {USER_RELATION} AND relkind NOT IN ('i', 'c')
+        SELECT relowner FROM pg_class c WHERE {IMPORTED_RELATION} AND relkind NOT IN ('i', 'c')
         UNION SELECT proowner FROM pg_proc o WHERE {user_object("o", "pronamespace")}
         UNION SELECT typowner FROM pg_type o WHERE {user_object("o", "typnamespace")}
-        UNION SELECT nspowner FROM pg_namespace WHERE oid IN {USER_SCHEMAS} AND nspname <> 'public'
+        UNION SELECT nspowner FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS} AND nspname <> 'public'
         UNION SELECT defaclrole FROM pg_default_acl
         UNION SELECT datdba FROM pg_database WHERE datname = current_database())
     SELECT ARRAY(TABLE owners), ARRAY(TABLE owners UNION SELECT refobjid FROM pg_shdepend

@@ -17,7 +17,7 @@ from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.online_import import guard
-from matriarch.online_import.catalog import GUARD, USER_SCHEMAS, materialized_views, names, user_object
+from matriarch.online_import.catalog import GUARD, IMPORTED_SCHEMAS, materialized_views, names, user_object
 from matriarch.online_import.model import FAILED
 from matriarch.online_import.side import WORKER, Side
 from matriarch.online_import.state import ImportRun
@@ -58,7 +58,7 @@ _DROP_OBJECTS = f"""
     SELECT format('DROP %s IF EXISTS %s CASCADE', CASE type WHEN 'statistics object' THEN 'statistics' ELSE type END,
                   identity)
     FROM (SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND deptype = 'n'
-          AND refobjid IN {USER_SCHEMAS} AND classid <> 'pg_extension'::regclass
+          AND refobjid IN {IMPORTED_SCHEMAS} AND classid <> 'pg_extension'::regclass
           UNION SELECT tableoid, oid FROM pg_cast WHERE oid >= 16384
           EXCEPT SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND objsubid = 0) objects,
          pg_identify_object(classid, objid, 0) ORDER BY objid DESC
@@ -124,7 +124,7 @@ async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after
     session = run.target.session
     await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
     # A schema that the target already has, such as one of an earlier copy, must not grant more than the source's.
-    schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {USER_SCHEMAS}")
+    schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}")
     await revoke_grants(session, ON_SCHEMAS, _EARLIER_GRANTS, schemas)
     await _copy_public_schema(run)
     await session.execute("SELECT;" + "".join(definition.sql for definition in before_rows))

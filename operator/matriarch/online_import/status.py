@@ -6,12 +6,13 @@ import time
 
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.online_import import guard
-from matriarch.online_import.catalog import COLUMNS, USER_RELATION, names
+from matriarch.online_import.catalog import STORES_ROWS
 from matriarch.online_import.model import DIFFERS, SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress
 from matriarch.online_import.replication import link_name, slot_lost, slot_usage
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ENDED, ImportRun
 from matriarch.online_import.verify import timeline
+from matriarch.sql.catalog import read_tables
 
 _TABLES = """
     SELECT array_to_string(parse_ident(name), '.'), size, rows,
@@ -20,11 +21,9 @@ _TABLES = """
             WHERE relid = to_regclass(name) AND datname = current_database())
     FROM matriarch_import.tables ORDER BY 1
 """
-_ROW_TABLES = f"pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' AND {USER_RELATION}"
-_COLUMN_NAMES = f"SELECT nspname || '.' || relname, array(SELECT attname::text FROM {COLUMNS}) FROM {_ROW_TABLES}"
 _UNPUBLISHED = f"""
-    SELECT nspname || '.' || relname FROM {_ROW_TABLES} AND c.oid NOT IN (
-        SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1) ORDER BY 1
+    {STORES_ROWS} AND c.oid NOT IN (
+        SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1)
 """
 _SETTLED = (Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER, Phase.ROLLED_BACK)
 
@@ -79,7 +78,8 @@ async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
 
 async def _changed_tables(run: ImportRun) -> list[Finding]:
     """Notice a migration by the names of tables and columns. Comparing the whole schema would wait for locks."""
-    if added := await names(run.live.session, _UNPUBLISHED, link_name(run.state, run.state.live)):
+    tables = await read_tables(run.live.session, _UNPUBLISHED, link_name(run.state, run.state.live))
+    if added := [str(table) for table in tables]:
         fix = "Run `start` to copy again." if run.state.live == "source" else "They prevent a rollback."
         return [Finding("obstacle", DIFFERS, f"New tables are not replicated: {format_names(added)}.", fix)]
     source, target = await _columns(run.source), await _columns(run.target)
@@ -91,7 +91,7 @@ async def _changed_tables(run: ImportRun) -> list[Finding]:
 
 
 async def _columns(side: Side) -> dict[str, set[str]]:
-    return {table: set(columns) for table, columns in await side.session.fetch(_COLUMN_NAMES)}
+    return {str(table): {c.name for c in table.columns} for table in await read_tables(side.session, STORES_ROWS)}
 
 
 def _only_in(one: dict[str, set[str]], other: dict[str, set[str]]) -> list[str]:

@@ -14,7 +14,7 @@ import time
 from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused
 from matriarch.online_import import description, guard, initial_copy, schema
-from matriarch.online_import.catalog import read_tables, relations
+from matriarch.online_import.catalog import IMPORTED_RELATION, read_tables, relations
 from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
 from matriarch.online_import.replication import ReplicationLink, create_slot
 from matriarch.online_import.roles import copy_roles
@@ -22,10 +22,10 @@ from matriarch.online_import.side import DRIVER_ERRORS, Side
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.online_import.verify import compare_schemas, require_equal, verify
 from matriarch.postgres.sql import literal
+from matriarch.sql.sequences import read_positions, read_sequences, set_positions_sql
 
 _SHORT_LAG = 0.25  # seconds
 _LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
-_SEQUENCES_PER_QUERY = 100
 
 
 async def switch(run: ImportRun) -> None:
@@ -167,19 +167,9 @@ async def _copy_offline(run: ImportRun) -> None:
 
 
 async def _copy_sequences(old: Side, new: Side) -> None:
-    sequences, rows = await relations(old.session, "relkind = 'S'"), []
-    for start in range(0, len(sequences), _SEQUENCES_PER_QUERY):
-        batch = sequences[start : start + _SEQUENCES_PER_QUERY]
-        rows += await old.session.fetch(
-            " UNION ALL ".join(f"SELECT {literal(name)}, last_value, is_called FROM {name}" for name in batch)
-        )
+    positions = await read_positions(old.session, await read_sequences(old.session, IMPORTED_RELATION))
     # The update makes this a synchronous commit even without sequences, which also flushes the applied changes.
-    await new.session.execute(
-        """WITH flush AS (UPDATE matriarch_import.state SET side = side)
-           SELECT setval(name::regclass, value, called)
-           FROM unnest($1::text[], $2::bigint[], $3::bool[]) sequences (name, value, called)""",
-        *([row[column] for row in rows] for column in range(3)),
-    )
+    await new.session.execute(f"{set_positions_sql(positions)}; UPDATE matriarch_import.state SET side = side")
 
 
 async def _commit(run: ImportRun) -> None:

@@ -114,7 +114,7 @@ async def _take_snapshots(run: ImportRun, live: Session, follower: Session) -> N
 
 async def _hash(session: Session, table: ImportedTable) -> RowsDigest | None:
     """Return the row count and hash, or None if the table was truncated or rewritten after the snapshot."""
-    hashed = await hash_rows(session, quote_list(table.columns), f"ONLY {table.identifier}")
+    hashed = await hash_rows(session, quote_list(table.copied_columns), table.own_rows)
     rewritten = await session.fetchval(_REWRITTEN, table.identifier)
     await session.execute("ROLLBACK TO unlocked")  # Holding one table's lock at a time cannot cause a deadlock.
     return None if rewritten else hashed

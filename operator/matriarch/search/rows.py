@@ -13,7 +13,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.postgres.sql import literal, quote
 from matriarch.search.config import Source
 from matriarch.search.pgoutput import Key, UnusableSlot
-from matriarch.search.table import Table
+from matriarch.search.table import IndexedTable
 from matriarch.sql.sessions import Connection
 
 BATCH_ROWS = 1024
@@ -49,7 +49,7 @@ def key_of(document: str, columns: int) -> Key:
 
 
 class Rows:
-    def __init__(self, connection: Connection, source: Source, table: Table) -> None:
+    def __init__(self, connection: Connection, source: Source, table: IndexedTable) -> None:
         self._connection = connection
         self._relation = quote(source.schema, source.table)
         self._key = ", ".join(f"t.{quote(column)}" for column in table.key)

@@ -8,44 +8,15 @@ from dataclasses import dataclass
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.search.config import Source
 from matriarch.search.mappings import Fields, field_type
+from matriarch.sql.catalog import Table, find_table, read_trees
+from matriarch.sql.keys import UniqueKey, primary_key, read_keys, replica_identity_key
 from matriarch.sql.sessions import Connection
 
-# pg_partition_tree() would lock the partitions, and so wait for a migration.
-_TABLE = """
-WITH RECURSIVE root AS (
-    SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-     WHERE nspname = $1 AND relname = $2 AND relkind IN ('r', 'p')
-), tree(oid) AS (
-    SELECT oid FROM root UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid
-), parts AS (
-    SELECT c.* FROM pg_class c JOIN tree USING (oid)
-), attributes AS (
-    SELECT a.* FROM pg_attribute a JOIN root ON attrelid = root.oid WHERE attnum > 0 AND NOT attisdropped
-), key AS (
-    SELECT attname, place, indimmediate AND attgenerated = '' AND opcnamespace = 'pg_catalog'::regnamespace AS is_plain
-      FROM root JOIN pg_index ON indrelid = root.oid AND indisprimary
-     CROSS JOIN unnest(indkey::int2[], indclass::oid[]) WITH ORDINALITY k(number, class, place)
-      JOIN attributes ON attnum = number JOIN pg_opclass o ON o.oid = class
-)
-SELECT ARRAY(SELECT attname::text FROM attributes ORDER BY attnum) AS columns,
-       ARRAY(SELECT concat_ws(':', attnum, atttypid, atttypmod) FROM attributes ORDER BY attnum) AS types,
-       ARRAY(SELECT attname::text FROM key ORDER BY place) AS key,
-       (SELECT bool_and(is_plain) FROM key) AS has_plain_key,
-       (SELECT bool_and(CASE relreplident
-                WHEN 'd' THEN true
-                WHEN 'f' THEN NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = p.oid AND attgenerated <> '')
-                ELSE EXISTS (SELECT FROM pg_index WHERE indrelid = p.oid AND indisprimary AND indisreplident) END)
-          FROM parts p WHERE relkind = 'r') IS NOT FALSE AS logs_key,
-       (SELECT bool_and(relpersistence = 'p') FROM parts) AS is_logged,
-       relkind = 'r' AND (SELECT count(*) FROM parts) > 1 AS has_children,
-       relrowsecurity AS has_row_security,
-       (SELECT sum(reltuples)::bigint FROM parts WHERE relkind = 'r' AND reltuples >= 0) AS estimated_rows,
-       concat_ws(' ', (SELECT system_identifier FROM pg_control_system()),
-                 (SELECT oid FROM pg_database WHERE datname = current_database()),
-                 (SELECT string_agg(relfilenode::text, ',' ORDER BY oid) FROM parts)) AS storage,
+_IDENTITY = """
+SELECT concat_ws(' ', (SELECT system_identifier FROM pg_control_system()), oid),
        (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
-         WHERE pubname = $3 AND prrelid = root.oid) AS membership
-  FROM root
+         WHERE pubname = $1 AND prrelid = $2)
+  FROM pg_database WHERE datname = current_database()
 """
 # Resolves domains and arrays to the type that decides how `to_json` writes a value.
 _BASE_TYPES = """
@@ -66,7 +37,7 @@ SELECT DISTINCT ON (name) name, modifier,
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class IndexedTable:
     columns: tuple[str, ...]  # those of the documents
     key: tuple[str, ...]
     is_published: bool
@@ -76,41 +47,56 @@ class Table:
     columns or partitions, a logical restore, or a new publication."""
 
 
-async def read_table(connection: Connection, source: Source) -> Table:
+async def read_table(connection: Connection, source: Source) -> IndexedTable:
     """Raises Unavailable while the table or a column is missing, and Refused if the table is not supported."""
     name = f"{source.schema}.{source.table}"
-    row = await connection.fetchrow(_TABLE, source.schema, source.table, source.slot)
-    if row is None:
+    table = await find_table(connection, source.schema, source.table)
+    if table is None or table.kind not in ("r", "p"):
         message = f"Database {source.database} has no table {name}. Names are case-sensitive, and views do not count."
         raise Unavailable(message, reason="TableMissing")
-    if not row["key"]:
+    parts = sorted(await read_trees(connection, [table.oid]), key=lambda part: part.oid)
+    leaves = [part for part in parts if part.kind == "r"]
+    keys = await read_keys(connection, (part.oid for part in (table, *leaves)))
+    if (key := primary_key(keys[table.oid])) is None:
         raise Refused(
             f"Table {name} has no primary key, which identifies the documents. Add one.", reason="NoPrimaryKey"
         )
+    has_plain_key = key.is_immediate and not key.has_generated_column and all(key.built_in)
+    logs_key = all(_logs_primary_key(leaf, keys[leaf.oid]) for leaf in leaves)
     for is_refused, cause in (
-        (not row["has_plain_key"], "its primary key is deferrable, generated, or has an extension's type"),
-        (not row["logs_key"], "it or a partition needs ALTER TABLE ... REPLICA IDENTITY DEFAULT"),
-        (not row["is_logged"], "it or a partition is unlogged"),
-        (row["has_children"], "other tables inherit from it, as from a hypertable"),
+        (not has_plain_key, "its primary key is deferrable, generated, or has an extension's type"),
+        (not logs_key, "it or a partition needs ALTER TABLE ... REPLICA IDENTITY DEFAULT"),
+        (any(part.unlogged for part in parts), "it or a partition is unlogged"),
+        (not table.partitioned and len(parts) > 1, "other tables inherit from it, as from a hypertable"),
     ):
         if is_refused:
             raise Refused(f"Table {name} cannot be indexed: {cause}.", reason="UnsupportedTable")
-    if row["has_row_security"] and not source.bypass_row_security:
+    if table.row_security and not source.bypass_row_security:
         message = (
             f"Table {name} has row-level security, and its policies would not apply in the index. To index every row "
             "anyway, set bypassRowSecurity: true."
         )
         raise Refused(message, reason="RowSecurity")
-    types = dict(zip(row["columns"], row["types"], strict=True))
+    types = {column.name: f"{column.number}:{column.type_oid}:{column.modifier}" for column in table.columns}
     columns = source.columns or tuple(types)
     if missing := [column for column in columns if column not in types]:
         message = f"Table {name} has no column {', '.join(missing)}. Add it, or correct spec.columns."
         raise Unavailable(message, reason="ColumnMissing")
-    shape = [(column, types[column]) for column in (*row["key"], *columns)], row["storage"], row["membership"]
+    ((database, membership),) = await connection.fetch(_IDENTITY, source.slot, table.oid)
+    storage = f"{database} {','.join(str(part.file_number) for part in parts)}"
+    shape = [(column, types.get(column)) for column in (*key.columns, *columns)], storage, membership
     fingerprint = hashlib.sha256(repr(shape).encode()).hexdigest()[:16]
-    return Table(columns, tuple(row["key"]), row["membership"] is not None, row["estimated_rows"], fingerprint)
+    counts = [leaf.estimated_rows for leaf in leaves if leaf.estimated_rows is not None]
+    return IndexedTable(columns, tuple(key.columns), bool(membership), sum(counts) if counts else None, fingerprint)
 
 
-async def read_fields(connection: Connection, source: Source, table: Table) -> Fields:
+def _logs_primary_key(table: Table, keys: list[UniqueKey]) -> bool:
+    if table.replica_identity == "f":
+        return not table.has_generated_column
+    key = replica_identity_key(table, keys)
+    return key is not None and key.is_primary
+
+
+async def read_fields(connection: Connection, source: Source, table: IndexedTable) -> Fields:
     rows = await connection.fetch(_BASE_TYPES, source.schema, source.table, table.columns)
     return {column: field_type(type_name, modifier) for column, modifier, type_name in rows}

@@ -24,7 +24,7 @@ from matriarch.search.index import Index, State
 from matriarch.search.pgoutput import Key, UnusableSlot
 from matriarch.search.rows import QUERY_TIMEOUT, TEXT_FORMAT, Rows, key_of
 from matriarch.search.stream import Stream, open_stream
-from matriarch.search.table import Table, read_fields, read_table
+from matriarch.search.table import IndexedTable, read_fields, read_table
 from matriarch.search.target import open_target
 from matriarch.sql.replication import read_slot
 from matriarch.sql.sessions import Connection, open_session
@@ -111,7 +111,7 @@ class Worker:
                         task.cancel()
                     await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _start(self, connection: Connection, stream: Stream, index: Index, table: Table) -> None:
+    async def _start(self, connection: Connection, stream: Stream, index: Index, table: IndexedTable) -> None:
         """Continue the slot if it still matches the index, and otherwise begin a copy with a new slot."""
         if not table.is_published:
             raise Unavailable("Waiting for the operator to publish the table.", reason=STARTING)
@@ -145,7 +145,7 @@ class Worker:
 
 class Session:
     def __init__(
-        self, worker: Worker, config: Config, connection: Connection, stream: Stream, index: Index, table: Table
+        self, worker: Worker, config: Config, connection: Connection, stream: Stream, index: Index, table: IndexedTable
     ) -> None:
         self._worker, self._source, self._connection = worker, config.source, connection
         self._stream, self._index, self._table = stream, index, table

@@ -1,4 +1,3 @@
-
 """Inspect and remove the parts of logical replication, on PostgreSQL 13 and later. Every removal can be repeated."""
 
 from __future__ import annotations

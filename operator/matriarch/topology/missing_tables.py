@@ -11,13 +11,14 @@ from collections.abc import Collection, Sequence
 
 from matriarch.jobs.topology_spec import Table
 from matriarch.sql.sessions import Connection
+from matriarch.sql.user_objects import USER_SCHEMA
 from matriarch.topology.engine import Problem
 
 _MOST_NAMED = 10
-_TABLES = """
-SELECT schemaname, tablename FROM pg_catalog.pg_tables
-WHERE schemaname !~ '^(pg_.*|information_schema|pglogical|matriarch_(fdw|templates))$'
-"""
+_TABLES = f"""
+SELECT nspname, relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relkind IN ('r', 'p') AND {USER_SCHEMA} AND nspname !~ '^(pglogical|matriarch_(fdw|templates))$'
+"""  # noqa: S608 - made of constants
 
 
 async def read_missing_tables(session: Connection, declared: Sequence[Table]) -> tuple[Problem, ...]:

@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.role_settings import split_list
+from matriarch.sql import keys
 from matriarch.sql.application import (
     application_settings,
 )
@@ -45,35 +44,10 @@ class Relation:
         return self.name if self.is_partitioned else f"ONLY {self.name}"
 
 
-@dataclass(frozen=True, slots=True)
-class Comparison:
-    """The operator of an index column or of a foreign key, with the casts and the collation that select it."""
-
-    operator: str
-    left_cast: str
-    right_cast: str
-    collation: str
-
-    def sql(self, left: str, right: str) -> str:
-        return f"(({left}){self.left_cast}{self.collation}) {self.operator} ({right}){self.right_cast}"
-
-
-def compare_all(comparisons: Sequence[Comparison], left: Sequence[str], right: Sequence[str]) -> str:
-    return " AND ".join(how.sql(a, b) for how, a, b in zip(comparisons, left, right, strict=True))
-
-
-@dataclass(frozen=True, slots=True)
-class UniqueIndex:
-    """A unique index, or that of an exclusion constraint."""
-
-    name: str
-    expressions: list[str]
-    comparisons: list[Comparison]
+@dataclass(frozen=True, kw_only=True)
+class UniqueIndex(keys.UniqueKey):
+    expressions: list[str]  # including plain columns
     predicate: str
-    is_key: bool  # It identifies every row by plain columns.
-    is_exclusion: bool
-    is_immediate: bool
-    nulls_are_equal: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,18 +57,8 @@ class ForeignKey:
     parent: Relation
     child_columns: list[str]
     parent_columns: list[str]
-    comparisons: list[Comparison]  # with the parent on the left
+    comparisons: list[keys.Comparison]  # with the parent on the left
     is_indexed: bool
-
-
-def _comparison(operator: str, collation: str) -> str:
-    cast = """coalesce((SELECT format('::%s.%I', typnamespace::regnamespace, typname) FROM pg_type
-                        WHERE oid = {} AND typtype <> 'p'), '')"""
-    return f"""(
-        SELECT json_build_array(
-            format('OPERATOR(%s.%s)', oprnamespace::regnamespace, oprname), {cast.format("oprleft")},
-            {cast.format("oprright")}, coalesce(' COLLATE ' || nullif({collation}, 0)::regcollation::text, ''))
-        FROM pg_operator WHERE oid = {operator})"""
 
 
 # A role with CREATE on the search path can overload a built-in function. That overload must not run as a superuser.
@@ -132,26 +96,13 @@ _COLUMNS = f"""
     FROM pg_attribute a LEFT JOIN pg_attrdef d ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum
 """
-_INDEX_OPERATOR = """coalesce(
-    (SELECT conexclop[n + 1] FROM pg_constraint WHERE conindid = indexrelid AND conexclop IS NOT NULL),
-    (SELECT amopopr FROM pg_opclass o JOIN pg_amop ON amopfamily = opcfamily
-     WHERE o.oid = indclass[n] AND (amoplefttype, amoprighttype, amopstrategy) = (opcintype, opcintype, 3)))"""
-_INDEXES = f"""
-    SELECT relname::text AS name, expressions, comparisons,
-           coalesce(pg_get_expr(indpred, indrelid), 'true') AS predicate,
-           not_null AND indpred IS NULL AND NOT indisexclusion AS is_key, indisexclusion AS is_exclusion,
-           indimmediate AS is_immediate, indnullsnotdistinct AS nulls_are_equal
-    FROM pg_index JOIN pg_class c ON c.oid = indexrelid, LATERAL (
-        SELECT array_agg(pg_get_indexdef(indexrelid, n + 1, false) ORDER BY n) AS expressions,
-               json_agg({_comparison(_INDEX_OPERATOR, "indcollation[n]")} ORDER BY n) AS comparisons,
-               bool_and(attnotnull IS TRUE AND NOT EXISTS (
-                   SELECT FROM pg_constraint
-                   WHERE (conrelid, contype, conkey[1]) = (attrelid, 'n', attnum) AND NOT convalidated)) AS not_null
-        FROM generate_series(0, indnkeyatts - 1) n LEFT JOIN pg_attribute ON (attrelid, attnum) = (indrelid, indkey[n])
-    ) columns
-    WHERE indrelid = $1 AND (indisunique OR indisexclusion) AND indisvalid
-    ORDER BY indisprimary DESC, indisreplident DESC, indexrelid
+_INDEX_EXPRESSIONS = """
+    SELECT ARRAY(SELECT pg_get_indexdef(indexrelid, n, false) FROM generate_series(1, indnkeyatts) n) AS expressions,
+           coalesce(pg_get_expr(indpred, indrelid), 'true') AS predicate
+    FROM pg_index WHERE indexrelid = $1 AND indisvalid
 """
+_WITH_ANCESTORS = "SELECT $1::oid[] || ARRAY(SELECT pg_partition_ancestors(unnest($1::oid[]))::oid)"
+_QUOTED = "SELECT ARRAY(SELECT quote_ident(unnest($1::text[])))"
 _ENFORCED = "(to_jsonb(c) -> 'conenforced')::boolean IS NOT FALSE"  # The column is new in PostgreSQL 18.
 _CHECKS = f"""
     SELECT conname::text, pg_get_expr(conbin, conrelid) FROM pg_constraint c
@@ -165,22 +116,6 @@ _CHECKS = f"""
     WHERE attrelid = $1 AND attnum > 0 AND attnotnull
     UNION ALL
     SELECT 'partition bounds', bounds FROM pg_get_partition_constraintdef($1) bounds WHERE bounds IS NOT NULL
-"""
-_FOREIGN_KEYS = f"""
-    SELECT conname, conrelid, confrelid, columns.*, (to_jsonb(c) -> 'conperiod')::boolean AS is_temporal,
-           EXISTS (SELECT FROM pg_index WHERE indrelid = conrelid AND indisvalid AND indpred IS NULL
-                   AND (indkey::int2[])[0:cardinality(conkey) - 1] @> conkey) AS is_indexed
-    FROM pg_constraint c, LATERAL (
-        SELECT array_agg(quote_ident(child.attname) ORDER BY n) AS child_columns,
-               array_agg(quote_ident(parent.attname) ORDER BY n) AS parent_columns,
-               json_agg({_comparison("conpfeqop[n]", "parent.attcollation")} ORDER BY n) AS comparisons
-        FROM generate_subscripts(conkey, 1) n
-        JOIN pg_attribute child ON (child.attrelid, child.attnum) = (conrelid, conkey[n])
-        JOIN pg_attribute parent ON (parent.attrelid, parent.attnum) = (confrelid, confkey[n])
-    ) columns
-    WHERE contype = 'f' AND conparentid = 0 AND {_ENFORCED}
-      AND ARRAY[conrelid, confrelid] && ($1::oid[] || ARRAY(SELECT pg_partition_ancestors(unnest($1::oid[]))::oid))
-    ORDER BY c.oid
 """
 _row_settings = WeakKeyDictionary[Session, dict[str, str]]()
 
@@ -212,8 +147,11 @@ async def read_columns(session: Session, oid: int) -> list[Column]:
 
 
 async def read_unique_indexes(session: Session, oid: int) -> list[UniqueIndex]:
-    rows = await session.fetch(_INDEXES, oid)
-    return [UniqueIndex(**{**row, "comparisons": _parse_comparisons(row["comparisons"])}) for row in rows]
+    return [
+        UniqueIndex(**vars(key), **row)
+        for key in (await keys.read_keys(session, [oid]))[oid]
+        for row in await session.fetch(_INDEX_EXPRESSIONS, key.oid)
+    ]
 
 
 async def read_checks(session: Session, oid: int) -> list[tuple[str, str]]:
@@ -223,15 +161,13 @@ async def read_checks(session: Session, oid: int) -> list[tuple[str, str]]:
 
 async def read_foreign_keys(session: Session, oids: list[int]) -> list[ForeignKey]:
     """Return the foreign keys from and to these tables."""
-    keys = []
-    for row in await session.fetch(_FOREIGN_KEYS, oids):
-        child, parent = await read_relation(session, row["conrelid"]), await read_relation(session, row["confrelid"])
-        if row["is_temporal"]:
-            raise cannot_undo(f"Undo cannot check the temporal foreign key {row['conname']} of {child.name}.")
-        columns, comparisons = (row["child_columns"], row["parent_columns"]), _parse_comparisons(row["comparisons"])
-        keys.append(ForeignKey(row["conname"], child, parent, *columns, comparisons, row["is_indexed"]))
-    return keys
-
-
-def _parse_comparisons(text: str) -> list[Comparison]:
-    return [Comparison(*parts) for parts in json.loads(text)]
+    found = []
+    for key in await keys.read_foreign_keys(session, keys.FROM_OR_TO, await session.fetchval(_WITH_ANCESTORS, oids)):
+        if not key.is_enforced:
+            continue
+        child, parent = await read_relation(session, key.child.oid), await read_relation(session, key.parent.oid)
+        if key.is_temporal:
+            raise cannot_undo(f"Undo cannot check the temporal foreign key {key.name} of {child.name}.")
+        own, referenced = [await session.fetchval(_QUOTED, names) for names in (key.columns, key.parent_columns)]
+        found.append(ForeignKey(key.name, child, parent, own, referenced, key.comparisons, key.is_indexed))
+    return found

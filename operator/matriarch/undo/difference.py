@@ -154,7 +154,7 @@ async def _classify(
         else:
             relation = await catalog.read_relation(after, row["oid"])
             root = await catalog.read_relation(after, relation.root)
-            keys = [index for index in await catalog.read_unique_indexes(after, relation.oid) if index.is_key]
+            keys = [index for index in await catalog.read_unique_indexes(after, relation.oid) if index.identifies_rows]
             spellings = {root.name, root.name.removeprefix("public.")}
             if skipped := {*spellings, *(name.replace('"', "") for name in spellings)}.intersection(skip_tables):
                 unmatched -= skipped

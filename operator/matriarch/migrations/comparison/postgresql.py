@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 
 import apsw
@@ -13,8 +14,11 @@ from matriarch.migrations.comparison.conversions import DIGEST_MARK, PREFIX_LENG
 from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.drivers.base import Table
 from matriarch.postgres.sql import quote
+from matriarch.sql import catalog
+from matriarch.sql.keys import UniqueKey, primary_key, read_keys
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.rows import text_hash
+from matriarch.sql.sequences import SequenceUse, read_positions, read_sequence_uses
 from matriarch.sql.server import Session
 
 _VALUES_PER_FETCH = 20_000
@@ -23,24 +27,11 @@ _SETTINGS = """
     SET LOCAL enable_indexonlyscan = off; SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO';
     SET LOCAL extra_float_digits = 3; SET LOCAL idle_in_transaction_session_timeout = 0
 """
-_COLUMNS = """
-    SELECT attname, attnum, format_type(atttypid, atttypmod),
-           EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisprimary AND attnum = ANY(indkey)),
-           atttypid || ' ' || (SELECT count(*) FROM pg_type t JOIN pg_attribute part ON part.attrelid = typrelid
-                               WHERE a.atttypid IN (t.oid, typarray) AND part.attisdropped)
-    FROM pg_attribute a WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum
-"""
-_COUNTER = """
-    SELECT format('SELECT last_value - (NOT is_called)::int, (SELECT coalesce(max(%I), 0) FROM %s) FROM %s',
-                  attname, attrelid::regclass, seqrelid::regclass)
-    FROM pg_depend JOIN pg_sequence ON seqrelid = objid
-    JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1
-      AND atttypid = ANY('{int2,int4,int8}'::regtype[]) ORDER BY attnum, seqrelid DESC LIMIT 1
+_DROPPED_FIELDS = """
+    SELECT unnest(ARRAY[t.oid, typarray]) FROM pg_type t JOIN pg_attribute ON attrelid = typrelid WHERE attisdropped
 """
 _STATE = """
-    SELECT relfilenode, relispartition,
-           pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_inserted(c.oid) AS inserted,
+    SELECT pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_inserted(c.oid) AS inserted,
            pg_stat_get_tuples_deleted(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid) AS deleted,
            (SELECT sum(pg_stat_get_tuples_inserted(relid) + pg_stat_get_xact_tuples_inserted(relid))::bigint
             FROM pg_partition_tree(c.oid) WHERE level > 0) AS inserted_in_partitions,
@@ -66,31 +57,42 @@ class PostgresValueReader:
 
     async def read_states(self) -> list[TableState]:
         with self._translate_errors():
-            return [await self._read_state(table) for table in self._tables]
+            tables = await catalog.read_tables_by_oid(self._session, (table.id or 0 for table in self._tables))
+            keys, uses = await read_keys(self._session, tables), await read_sequence_uses(self._session, tables)
+            dropped = Counter(oid for (oid,) in await self._session.fetch(_DROPPED_FIELDS))
+            return [await self._read_state(tables[oid], primary_key(keys[oid]), uses[oid], dropped) for oid in tables]
 
-    async def _read_state(self, table: Table) -> TableState:
-        session, name, version = self._session, quote(table.schema, table.name), None
-        (state,) = await session.fetch(_STATE, table.id)
-        counter, highest_id = None, 0
-        async with self._reading(table.id):
+    async def _read_state(
+        self, table: catalog.Table, key: UniqueKey | None, uses: list[SequenceUse], dropped: Counter[int]
+    ) -> TableState:
+        session, name, version = self._session, table.identifier, None
+        (state,) = await session.fetch(_STATE, table.oid)
+        counter, highest_id, key_columns = None, 0, key.columns if key else []
+        async with self._reading(table.oid):
             rows = await session.fetchval(f"SELECT (count(*), sum(xmin::text::bigint))::text FROM {name}")
-            version = f"{rows} {state['relfilenode']} {state['labels']}"
-            if query := await session.fetchval(_COUNTER, table.id):
-                ((counter, highest_id),) = await session.fetch(query)
+            version = f"{rows} {table.file_number} {state['labels']}"
+            if use := next((use for use in uses if use.is_integer and use.sequence.increment > 0), None):
+                (position,) = (await read_positions(session, [use.sequence])).values()
+                highest_id = await session.fetchval(f"SELECT coalesce(max({quote(use.column)}), 0) FROM {name}")
+                counter = position.value if position.is_called else position.value - 1
         return TableState(
             label=table.label,
             sql_name=name,
-            id=table.id,
-            columns=tuple(ColumnState(*row) for row in await session.fetch(_COLUMNS, table.id)),
+            id=table.oid,
+            columns=tuple(
+                ColumnState(c.name, c.number, c.type, c.name in key_columns, f"{c.type_oid} {dropped[c.type_oid]}")
+                for c in table.columns
+                if not c.generated
+            ),
             version=version,
             inserted=state["inserted"] + (state["inserted_in_partitions"] or 0),
-            deletions=(state["deleted"], state["relfilenode"]) if state["relfilenode"] else None,
-            storage=table.id or 0,
+            deletions=(state["deleted"], table.file_number) if table.file_number else None,
+            storage=table.oid,
             triggers=frozenset(state["triggers"]),
             counter=counter,
             highest_id=highest_id,
-            is_partitioned=not state["relfilenode"],
-            is_partition=state["relispartition"],
+            is_partitioned=table.partitioned,
+            is_partition=table.root != table.oid,
         )
 
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:

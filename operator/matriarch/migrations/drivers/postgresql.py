@@ -34,6 +34,7 @@ from matriarch.migrations.steps import CONCURRENT, Step
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.session_settings import KEEPALIVES, set_sql
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql.catalog import read_tables
 from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants
 from matriarch.sql.pooler import shares_backend
 from matriarch.sql.server import (
@@ -41,6 +42,7 @@ from matriarch.sql.server import (
     Server,
     Session,
 )
+from matriarch.sql.user_objects import USER_SCHEMA
 
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader
@@ -79,24 +81,13 @@ _DEFAULT_SCHEMA = """
     SELECT coalesce((SELECT n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                      WHERE c.relname = ANY($1) AND pg_table_is_visible(c.oid) LIMIT 1), current_schema(), 'public')
 """
-_TABLES = """
-    SELECT c.oid, n.nspname, c.relname, a.names, a.numbers
-    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
-         LATERAL (SELECT array_agg(attname::text ORDER BY attnum) AS names, array_agg(attnum ORDER BY attnum) AS numbers
-                  FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) a
-    WHERE c.relkind IN ('r', 'p') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
-      AND c.relname <> ALL($1) AND pg_get_userbyid(c.relowner) <> $2
-      AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')
-    ORDER BY 2, 3
-"""
 # A lock on an index blocks the queries on its table, so it is reported for the table.
-_RELATION_TABLES = """
+_RELATION_TABLES = f"""
     SELECT c.oid, CASE n.nspname WHEN 'public' THEN '' ELSE n.nspname || '.' END || t.relname
     FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid
     JOIN pg_class t ON t.oid = coalesce(i.indrelid, c.oid) JOIN pg_namespace n ON n.oid = t.relnamespace
-    WHERE t.relkind IN ('r', 'p', 'm', 'v') AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
-      AND t.relname <> ALL($1)
-"""
+    WHERE t.relkind IN ('r', 'p', 'm', 'v') AND {USER_SCHEMA} AND t.relname <> ALL($1)
+"""  # noqa: S608 - made of constants
 _OWN_LOCKS = "SELECT relation, mode FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' ORDER BY 1"
 _SCHEMA_OWNER = """
     SELECT format('ALTER SCHEMA %1$I OWNER TO %2$s; COMMENT ON SCHEMA %1$I IS %3$L',
@@ -328,11 +319,12 @@ class PostgresDatabase:
         return max(locks, key=Lock.strength, default=None)
 
     async def read_tables(self) -> tuple[Table, ...]:
-        found = await self._fetch(_TABLES, list(HISTORY_TABLES.values()), AUDIT_OWNER)
-        return tuple(
-            Table(schema, name, tuple(map(Column, names or (), numbers or ())), oid)
-            for oid, schema, name, names, numbers in found
-        )
+        with _translate_errors():
+            return tuple(
+                Table(table.schema, table.name, tuple(Column(c.name, c.number) for c in table.columns), table.oid)
+                for table in await read_tables(self._session)
+                if table.name not in HISTORY_TABLES.values() and table.owner != AUDIT_OWNER
+            )
 
     async def query(self, sql: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in await self._fetch(sql)]

@@ -11,21 +11,21 @@ from typing import TypeAlias
 
 from matriarch.jobs.topology_spec import Table
 from matriarch.sql.sessions import Connection
+from matriarch.sql.user_objects import USER_RELATION
 
 TableName: TypeAlias = tuple[str, str]  # schema and table
 ColumnName: TypeAlias = tuple[TableName, str]
 
-_TABLES = """
+_TABLES = f"""
 SELECT nspname, relname, pg_catalog.pg_relation_size(c.oid),
        greatest(reltuples::bigint, pg_catalog.pg_stat_get_live_tuples(c.oid)),
        (SELECT attname FROM pg_catalog.pg_index
           JOIN pg_catalog.pg_attribute ON (attrelid, attnum) = (indrelid, indkey[0])
          WHERE indrelid = c.oid AND indisprimary)
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
- WHERE relkind = 'r' AND NOT relispartition AND nspname !~ '^(pg_|matriarch_|information_schema$)'
-   AND relname !~* 'migration|schema_history'
-   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
-"""
+ WHERE relkind = 'r' AND NOT relispartition AND {USER_RELATION}
+   AND nspname !~ '^matriarch_' AND relname !~* 'migration|schema_history'
+"""  # noqa: S608 - made of constants
 # A column would not spread the rows if most have one value, or if it names a kind, as with django_content_type. Of two
 # columns that reference one table, the one in the primary key comes first.
 _REFERENCES = """

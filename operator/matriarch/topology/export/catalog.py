@@ -5,16 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from matriarch.backup.postgresql.logical.fingerprint import USER_RELATION, read_sequences
-from matriarch.move.target import TargetTable, read_tables
-from matriarch.postgres.sql import quote
+from matriarch.sql.catalog import Table, read_tables
+from matriarch.sql.sequences import (
+    Position,
+    SequenceFacts,
+    SequenceUse,
+    read_positions,
+    read_sequence_uses,
+    read_sequences,
+)
 from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_RELATION
 
-_SCHEMAS = f"""
-    SELECT DISTINCT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'p', 'S') AND {USER_RELATION}
-      AND nspname !~ '^matriarch(_fdw|_templates|_scratch|_b[0-9]+)?$' ORDER BY 1
-"""  # noqa: S608 - made of constants
+_EXPORTED = f"{USER_RELATION} AND n.nspname !~ '^matriarch(_fdw|_templates|_scratch|_b[0-9]+)?$'"
 _DATABASE = """
     SELECT pg_postmaster_start_time() || current_database() AS identity,  -- Copies share a system identifier.
            1 + (SELECT count(*) FROM pg_replication_slots
@@ -37,17 +40,23 @@ class Catalog:
     is_standby: bool
     large_objects: int
     extensions_with_tables: list[str]
-    tables: Mapping[str, TargetTable]  # by quoted name
-    sequences: Mapping[str, tuple[int, int, bool]]  # increment, last value and is_called, by name as regclass prints it
+    tables: Mapping[str, Table]  # by quoted name
+    sequences: Mapping[SequenceFacts, Position]
+    uses: Mapping[str, list[SequenceUse]]  # by the table's quoted name
+
+    @property
+    def column_sequences(self) -> dict[tuple[str, str], SequenceFacts]:
+        """The sequence of each table's column. Of several, the one that the column owns counts."""
+        return {(table, use.column): use.sequence for table, uses in self.uses.items() for use in reversed(uses)}
 
 
 async def read_catalog(session: Session) -> Catalog:
-    schemas = [row[0] for row in await session.fetch(_SCHEMAS)]
-    sequences = await read_sequences(session, lambda schema, _: schema not in schemas)
-    names = await session.fetchval("SELECT $1::text[]::regclass[]::text[]", [quote(*name) for name in sequences])
+    tables = await read_tables(session, f"c.relkind IN ('r', 'p') AND NOT c.relispartition AND {_EXPORTED}")
+    uses = await read_sequence_uses(session, (table.oid for table in tables))
     (facts,) = await session.fetch(_DATABASE)
     return Catalog(
         **facts,
-        tables={table.identifier: table for schema in schemas for table in await read_tables(session, schema)},
-        sequences=dict(zip(names, sequences.values(), strict=True)),
+        tables={table.identifier: table for table in tables},
+        sequences=await read_positions(session, await read_sequences(session, _EXPORTED)),
+        uses={table.identifier: uses[table.oid] for table in tables},
     )

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from matriarch.move.target import TargetTable
+from matriarch.sql.catalog import Table
+from matriarch.sql.sequences import Position, SequenceFacts
 from matriarch.topology.export.catalog import Catalog
 
 
@@ -25,38 +26,34 @@ def obstacles(sources: Sequence[Catalog], target: Catalog) -> Iterator[str]:
             yield "The source has large objects, which are not copied. Store them in a bytea column first."
         for name in sorted(source.tables.keys() | target.tables.keys()):
             yield from _differences(name, source.tables.get(name), target.tables.get(name))
-        used = {column.sequence for table in source.tables.values() for column in table.columns}
-        for name in sorted(source.sequences.keys() - used - target.sequences.keys()):
-            yield f"The target lacks sequence {name}."
+        matched = {each.identifier for each in (*source.column_sequences.values(), *target.sequences)}
+        for sequence in source.sequences:
+            if sequence.identifier not in matched:
+                yield f"The target lacks sequence {sequence.printed_name}."
 
 
-def _differences(name: str, source: TargetTable | None, target: TargetTable | None) -> Iterator[str]:
+def _differences(name: str, source: Table | None, target: Table | None) -> Iterator[str]:
     if source is None or target is None:
         yield f"The {'source' if source is None else 'target'} lacks table {name}."
         return
-    old, new = ({c.name: c.type.sql + " (generated)" * c.generated for c in t.columns} for t in (source, target))
+    old, new = ({c.name: c.type + " (generated)" * c.generated for c in t.columns} for t in (source, target))
     for column in sorted(old.keys() | new.keys()):
         if old.get(column) != new.get(column):
             before, after = old.get(column, "missing"), new.get(column, "missing")
             yield f"Column {column} of {name} is {before} in the source, and {after} in the target."
 
 
-def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[str, tuple[int, bool]]:
-    """Return the arguments of `setval` for the target's sequences: the state of the writer that is furthest ahead.
+def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[SequenceFacts, Position]:
+    """Return the position for each of the target's sequences: that of the writer that is furthest ahead.
 
     A column's sequences are matched by that column, because sharding can rename them.
     """
-    states: dict[str, list[tuple[int, bool]]] = {}
+    furthest: dict[SequenceFacts, Position] = {}
     for source in sources:
-        origins = {name: name for name in target.sequences}
-        for name, table in target.tables.items():
-            old = {column.name: column.sequence for column in source.tables[name].columns}
-            origins |= {c.sequence: origin for c in table.columns if c.sequence and (origin := old[c.name])}
-        for name, origin in origins.items():
-            if name in target.sequences and origin in source.sequences:
-                states.setdefault(name, []).append(source.sequences[origin][1:])
-    return {name: _furthest(found, increment=target.sequences[name][0]) for name, found in states.items()}
-
-
-def _furthest(states: Sequence[tuple[int, bool]], *, increment: int) -> tuple[int, bool]:
-    return max(states, key=lambda state: (state[0] * increment, state[1]))
+        positions, old = {each.identifier: at for each, at in source.sequences.items()}, source.column_sequences
+        origins = {new: old[column] for column, new in target.column_sequences.items() if column in old}
+        for each in target.sequences:
+            found = positions.get(origins.get(each, each).identifier)
+            if found and found.progress(each.increment) >= furthest.get(each, found).progress(each.increment):
+                furthest[each] = found
+    return furthest

@@ -20,12 +20,14 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.move import load
 from matriarch.move.plan import HISTORY_TABLES
-from matriarch.move.target import TargetTable, has_rows
+from matriarch.move.target import has_rows
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
+from matriarch.sql.catalog import Table
 from matriarch.sql.copy import copy_rows, read_copy_text, transfer_encoding
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.rows import Checksum
+from matriarch.sql.sequences import advance, read_furthest, set_positions_sql
 from matriarch.sql.server import Server, Session
 from matriarch.topology.export import rules
 from matriarch.topology.export.catalog import Catalog, read_catalog
@@ -93,7 +95,7 @@ async def _export(sources: list[Session], target: Session, tracker: ProgressTrac
     return ExportResult(rows, warnings)
 
 
-async def _require_no_rows(target: Session, tables: Sequence[TargetTable]) -> None:
+async def _require_no_rows(target: Session, tables: Sequence[Table]) -> None:
     if occupied := [t.name for t in tables if t.name not in HISTORY_TABLES and await has_rows(target, t)]:
         raise Refused(
             f"Nothing was copied, because the target has rows in {format_names(occupied)}. If its migrations inserted "
@@ -102,15 +104,15 @@ async def _require_no_rows(target: Session, tables: Sequence[TargetTable]) -> No
         )
 
 
-def _columns(table: TargetTable) -> list[str]:
-    return sorted(column.name for column in table.columns if not column.generated)
+def _columns(table: Table) -> list[str]:
+    return sorted(table.copied_columns)
 
 
-def _select(table: TargetTable) -> str:
+def _select(table: Table) -> str:
     return f"SELECT {', '.join(map(quote, _columns(table)))} FROM {table.own_rows}"  # noqa: S608 - quoted
 
 
-async def _copy(source: Session, target: Session, table: TargetTable, tracker: ProgressTracker) -> None:
+async def _copy(source: Session, target: Session, table: Table, tracker: ProgressTracker) -> None:
     rows = 0
 
     async def count(chunk: bytes) -> None:
@@ -122,18 +124,16 @@ async def _copy(source: Session, target: Session, table: TargetTable, tracker: P
 
 
 async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: Catalog) -> None:
-    for name, state in rules.sequence_states(sources, catalog).items():
-        await target.execute("SELECT setval($1::text::regclass, $2, $3)", name, *state)
-    # Rows can have higher IDs, from a writer that has left.
-    for table in catalog.tables.values():
-        for column in table.columns:
-            if column.sequence is not None and column.type.name in ("int2", "int4", "int8"):
-                highest = await target.fetchval(f"SELECT max({quote(column.name)}) FROM {table.identifier}")  # noqa: S608
-                await load.advance_sequence(target, column.sequence, highest)
+    await target.execute(set_positions_sql(rules.sequence_states(sources, catalog)))
+    # Rows can have later IDs, from a writer that has left.
+    for table, uses in catalog.uses.items():
+        for use in (use for use in uses if use.is_integer):
+            if (used := await read_furthest(target, use.sequence, quote(use.column), table)) is not None:
+                await advance(target, use.sequence, used)
 
 
 async def _verify(
-    sources: Sequence[tuple[Session, Catalog]], target: Session, tables: Sequence[TargetTable], tracker: ProgressTracker
+    sources: Sequence[tuple[Session, Catalog]], target: Session, tables: Sequence[Table], tracker: ProgressTracker
 ) -> dict[str, int]:
     rows, encoding = {}, transfer_encoding(sources[0][0], target)
     for table in tables:
@@ -151,7 +151,7 @@ async def _verify(
     return rows
 
 
-async def _checksum(session: Session, table: TargetTable, encoding: str) -> Checksum:
+async def _checksum(session: Session, table: Table, encoding: str) -> Checksum:
     checksum = Checksum()
     await read_copy_text(session, _select(table), checksum.update, encoding)
     return checksum

@@ -15,8 +15,9 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.postgres.sql import literal, quote
+from matriarch.postgres.sql import quote
 from matriarch.sql.rows import hash_rows
+from matriarch.sql.sequences import read_positions, read_sequence_uses, set_positions_sql
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import ddl, foreign_keys
@@ -33,12 +34,6 @@ from matriarch.topology.fdw.templates import Template, read_templates, read_unsh
 _DIGEST = "distribution"
 _TEMPORARY_STATES = ("08", "40", "55P03", "57P")
 _SETTINGS = "SET LOCAL row_security = off; SET LOCAL check_function_bodies = off; SET LOCAL extra_float_digits = 3"
-_SEQUENCES = """
-SELECT s.oid, relname, attname, deptype = 'i', seqtypid::regtype::text
-FROM pg_depend JOIN pg_class s ON s.oid = objid JOIN pg_sequence ON seqrelid = objid
-JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1
-"""
 
 
 async def distribute(session: Connection, members: Members, progress: Callable[[str], None]) -> None:
@@ -128,15 +123,14 @@ async def _replace_with_router(session: Connection, oid: int, table: Table) -> N
     """The router takes over the sequences of serial columns, and continues those of identity columns."""
     router, template = quote(table.schema, table.name), quote(TEMPLATES, table.name)
     serials, identities = [], []
-    for sequence, name, column, is_identity, data_type in await session.fetch(_SEQUENCES, oid):
-        if is_identity:
-            properties = await read_properties(session, ObjectId("pg_class", sequence), "SEQUENCE")
-            identities.append(
-                (name, column, f"ALTER SEQUENCE {quote(table.schema, name)} AS {data_type}; {properties}")
-            )
-        else:
-            await session.execute(f"ALTER SEQUENCE {quote(table.schema, name)} OWNED BY NONE")
-            serials.append(f"ALTER SEQUENCE {quote(table.schema, name)} OWNED BY {router}.{quote(column)}")
+    for use in (await read_sequence_uses(session, [oid]))[oid]:
+        sequence, alter = use.sequence, f"ALTER SEQUENCE {use.sequence.identifier}"
+        if use.is_identity:
+            properties = await read_properties(session, ObjectId("pg_class", sequence.oid), "SEQUENCE")
+            identities.append((sequence, use.column, f"{alter} AS {sequence.type}; {properties}"))
+        elif use.is_owned:
+            await session.execute(f"{alter} OWNED BY NONE")
+            serials.append(f"{alter} OWNED BY {router}.{quote(use.column)}")
     owner = await session.fetchval("SELECT relowner::regrole::text FROM pg_class WHERE oid = $1", oid)
     statements = [
         f"DROP TRIGGER IF EXISTS matriarch_guard ON {router}",
@@ -147,13 +141,12 @@ async def _replace_with_router(session: Connection, oid: int, table: Table) -> N
     ]
     await session.execute(";".join(statements + serials))
     await session.execute("INSERT INTO matriarch_fdw.tables VALUES ($1, $2, $3)", table.name, table.schema, table.key)
-    for name, column, properties in identities:
-        qualified = literal(quote(table.schema, name))
-        if await session.fetchval(f"SELECT to_regclass({qualified}) IS NULL"):
+    for sequence, column, properties in identities:
+        if await session.fetchval("SELECT to_regclass($1) IS NULL", sequence.identifier):
             created = await session.fetchval("SELECT pg_get_serial_sequence($1, $2)", router, column)
-            await session.execute(f"ALTER SEQUENCE {created} RENAME TO {quote(name)}")
-        position = f"SELECT setval({qualified}, last_value, is_called) FROM {quote(TEMPLATES, name)}"  # noqa: S608
-        await session.execute(f"{position}; {properties}")
+            await session.execute(f"ALTER SEQUENCE {created} RENAME TO {quote(sequence.name)}")
+        (position,) = (await read_positions(session, [sequence._replace(schema=TEMPLATES)])).values()
+        await session.execute(f"{set_positions_sql({sequence: position})}; {properties}")
 
 
 async def _copy_rows(session: Connection, table: Template, placement: Mapping[int, str]) -> int:

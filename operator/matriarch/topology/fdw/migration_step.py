@@ -19,6 +19,7 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.migrations.statements import Statement
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
+from matriarch.sql.user_objects import USER_RELATION
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import bypasses, ddl, foreign_keys
 from matriarch.topology.fdw import migration_rules as rules
@@ -43,13 +44,12 @@ WHERE router.columns IS DISTINCT FROM template.columns
     OR EXISTS (SELECT FROM pg_index WHERE indrelid = router.attrelid)
     OR EXISTS (SELECT FROM pg_constraint WHERE conrelid = router.attrelid AND contype = 'c')
 """
-_UNGUARDED = """
+_UNGUARDED = f"""
 SELECT oid::regclass::text FROM pg_class c
-WHERE relkind = 'r' AND relpersistence <> 't' AND pg_has_role(relowner, 'USAGE')
-    AND relnamespace::regnamespace::text !~ '^(pg_catalog|information_schema|matriarch_(fdw|templates))$'
-    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
+WHERE relkind = 'r' AND {USER_RELATION} AND pg_has_role(relowner, 'USAGE')
+    AND relnamespace::regnamespace::text !~ '^matriarch_(fdw|templates)$'
     AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'matriarch_guard')
-"""
+"""  # noqa: S608 - made of constants
 
 
 async def guard_reference_tables(session: Connection) -> None:

@@ -21,7 +21,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.sql.replication import drop_slot
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links, writer
-from matriarch.topology.pglogical.compare.tables import read_foreign_keys
+from matriarch.topology.pglogical.compare.tables import read_orphan_checks
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import is_link_up, settings_in_effect, stale_writers
 from matriarch.topology.pglogical.pause import await_link, drain, stop_writes
@@ -151,7 +151,7 @@ async def _find_orphans(source: Connection) -> str | None:
     """Look for the usual cause of a failed copy. pglogical writes the error only to the server's log."""
     with suppress(TimeoutError):
         async with asyncio.timeout(_LONG_QUERIES):
-            for key in await read_foreign_keys(source):
+            for key in await read_orphan_checks(source):
                 if await source.fetchrow(key.orphans):
                     return (
                         f"Table {key.table} has rows that violate its foreign key {key.name}. Delete or correct them."

@@ -10,6 +10,7 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.replication import drop_slot
 from matriarch.sql.sessions import Connection
+from matriarch.sql.user_objects import USER_RELATION, USER_SCHEMA, outside_extensions
 from matriarch.topology.pglogical import links
 from matriarch.topology.pglogical.facts import Writer
 from matriarch.topology.pglogical.pause import ORIGIN
@@ -35,23 +36,20 @@ ON CONFLICT (one) DO UPDATE SET name = $1, state = $2, required_version = 0, mig
 _REPLICATE_OWN = (
     "SELECT matriarch.replicate('matriarch.schema_version'), matriarch.replicate('matriarch.sequence_moves')"
 )
-_HAS_DATA = """
+_HAS_DATA = f"""
 SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-                WHERE relkind = 'r' AND nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'matriarch')
-                  AND NOT EXISTS (SELECT FROM pg_depend
-                                   WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
-"""
+                WHERE relkind = 'r' AND nspname <> 'matriarch' AND {USER_RELATION})
+"""  # noqa: S608 - made of constants
 # Everything that the copy of the schema creates, and would fail on.
-_DROP_ALL = """
-SELECT format('DROP EVENT TRIGGER IF EXISTS %I', evtname) FROM pg_event_trigger e
- WHERE NOT EXISTS (SELECT FROM pg_depend WHERE classid = e.tableoid AND objid = e.oid AND deptype = 'e')
+_DROP_ALL = f"""
+SELECT format('DROP EVENT TRIGGER IF EXISTS %I', evtname) FROM pg_event_trigger e WHERE {outside_extensions("e")}
 UNION ALL SELECT format('DROP PUBLICATION %I', pubname) FROM pg_publication
 UNION ALL SELECT format('DROP EXTENSION IF EXISTS %I CASCADE', extname) FROM pg_extension
  WHERE extname NOT IN ('plpgsql', 'pglogical')
-UNION ALL SELECT format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace
- WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'pglogical')
+UNION ALL SELECT format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace n
+ WHERE {USER_SCHEMA} AND nspname <> 'pglogical'
 UNION ALL VALUES ('CREATE SCHEMA public AUTHORIZATION pg_database_owner'), ('GRANT USAGE ON SCHEMA public TO PUBLIC')
-"""
+"""  # noqa: S608 - made of constants
 _DISCONNECT = """
 SELECT pg_terminate_backend(pid, 1000) FROM pg_stat_activity
  WHERE datname = current_database() AND backend_type = 'client backend' AND application_name <> 'matriarch'

@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from matriarch.postgres.sql import literal
+from matriarch.sql.keys import compare_all
 from matriarch.sql.server import Session
-from matriarch.undo.catalog import ForeignKey, Relation, UniqueIndex, compare_all, read_checks
+from matriarch.undo.catalog import ForeignKey, Relation, UniqueIndex, read_checks
 from matriarch.undo.revert.access import run_as_owner
 from matriarch.undo.revert.plan import LiveTable, fields, identical, share_plan
 

@@ -15,9 +15,10 @@ import uuid
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from matriarch.sql.keys import compare_all
 from matriarch.sql.server import Session
 from matriarch.undo import catalog
-from matriarch.undo.catalog import Column, Relation, UniqueIndex, cannot_undo, compare_all
+from matriarch.undo.catalog import Column, Relation, UniqueIndex, cannot_undo
 from matriarch.undo.difference import TableDifference
 from matriarch.undo.revert.access import run_as_owner
 
@@ -82,7 +83,7 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
         if relation.root != table.root.oid or relation != await catalog.read_relation(session, relation.oid):
             raise cannot_undo(f"{relation.name} has been attached, detached or replaced since the transaction.")
         indexes = await catalog.read_unique_indexes(session, relation.oid)
-        key = next((index for index in indexes if index.is_key and set(index.expressions) == set(leaf.key)), None)
+        key = next((each for each in indexes if each.identifies_rows and set(each.expressions) == set(leaf.key)), None)
         if key is None:
             raise cannot_undo(f"The key of {relation.name} has changed since the transaction.")
         file_number = await session.fetchval("SELECT pg_relation_filenode($1::oid)", relation.oid)

@@ -6,17 +6,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from matriarch.postgres.sql import quote
 from matriarch.reports.undo import ConflictCount, RowSample, TableChanges, UndoResult
+from matriarch.sql.sequences import SequenceUse, read_furthest, read_sequence_uses
 from matriarch.sql.server import Session
 from matriarch.undo.revert.plan import LiveTable, fields
 
 _SHOWN = 200  # characters of a value
-_SEQUENCES = """
-    SELECT quote_ident(attname), seqrelid::regclass::text, coalesce(pg_sequence_last_value(seqrelid), seqstart - 1)
-    FROM pg_depend JOIN pg_sequence ON seqrelid = objid
-    JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND refobjid = $1 AND seqincrement > 0
-      AND atttypid = ANY ('{int2,int4,int8}'::regtype[])
+# By OID, because the sequence's owner could put a view under its name, whose functions would run as a superuser.
+_IS_BEHIND = """
+    SELECT ($2::int8 - coalesce(pg_sequence_last_value(seqrelid)::numeric + seqincrement, seqstart)) * seqincrement >= 0
+    FROM pg_sequence WHERE seqrelid = $1
 """
 _UPDATE_TRIGGERS = """
     SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
@@ -47,9 +47,10 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
 async def _warnings(session: Session, table: LiveTable) -> list[str]:
     name = table.root.name
     warnings = [
-        f"The sequence {sequence} is behind the old values of {name}.{column}. Advance it with setval."
-        for column, sequence, last in await session.fetch(_SEQUENCES, table.root.oid)
-        if await session.fetchval(f"SELECT max((target).{column}) > {last} FROM {table.plan} WHERE action = 'insert'")
+        f"The sequence {use.sequence.printed_name} is behind the old values of {name}.{use.column}. Advance it with "
+        "setval."
+        for use in (await read_sequence_uses(session, [table.root.oid]))[table.root.oid]
+        if use.is_integer and await _is_behind(session, table, use)
     ]
     if any(leaf.is_rewritten for leaf in table.leaves):
         warnings.append(
@@ -64,6 +65,12 @@ async def _warnings(session: Session, table: LiveTable) -> list[str]:
             "fire, so update these rows afterwards if a trigger derives one column from others."
         )
     return warnings
+
+
+async def _is_behind(session: Session, table: LiveTable, use: SequenceUse) -> bool:
+    inserted = f"(SELECT (target).{quote(use.column)} AS id FROM {table.plan} WHERE action = 'insert') inserted"
+    used = await read_furthest(session, use.sequence, "id", inserted)
+    return bool(await session.fetchval(_IS_BEHIND, use.sequence.oid, used))
 
 
 async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int) -> tuple[RowSample, ...]:

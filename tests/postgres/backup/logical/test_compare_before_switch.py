@@ -18,6 +18,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.repository import manifest_reader
 from matriarch.repository.manifest_body import Sequence
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.sql.sequences import Position
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
 
@@ -209,7 +210,7 @@ def test_sequences_between_two_readings() -> None:
                         last=last[0], last_called=last[1])  # fmt: skip
 
     def differs(wanted: Sequence, value: int, called: bool) -> bool:
-        return bool(_compare_sequences((wanted,), {("a", "s"): (wanted.increment, value, called)}))
+        return bool(_compare_sequences((wanted,), {("a", "s"): Position(value, called)}))
 
     still = sequence(1, (5, True), (5, True))
     assert not differs(still, 5, True)

@@ -142,7 +142,7 @@ async def _dump(
     if warning := await extensions.skipped_tables_warning(session, name):
         warn(warning)
     await fingerprint.lock_tables(session, wanted)
-    first = await fingerprint.read_sequences(session, scope.omits)
+    first = await fingerprint.find_sequences(session, scope.omits)
 
     create = create_section(properties, name).encode() + await settings_comment(session)
     await in_thread(lambda: packer.write(create))
@@ -236,7 +236,7 @@ async def _dump(
             shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
             if left := numbers + blank:
                 made = await fingerprint.sum_table(
-                    session, replace(made, columns=tuple(c for c in table.columns if c not in left))
+                    session, replace(made, columns=tuple(c for c in table.sorted_columns if c not in left))
                 )
         tables.append(made)
     if nameless:
@@ -244,7 +244,7 @@ async def _dump(
     if shortened:
         warn(databases.xml_warning(name, shortened))
     tracker.tables_done = done_before + len(wanted)
-    last = await fingerprint.read_sequences(session, scope.omits)
+    last = await fingerprint.find_sequences(session, scope.omits)
     large_objects = await fingerprint.read_large_objects(session)
     return Database(
         name=name,
@@ -291,7 +291,7 @@ def table_from_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     The stream is unreliable if the table appeared twice (a function body can look like COPY) or not at all, or if its
     text depends on server settings.
     """
-    if rows is None or table.money or set(rows.columns) != set(table.columns):
+    if rows is None or table.money or set(rows.columns) != set(table.sorted_columns):
         return None
     return Table(schema=table.schema, name=table.name, rows=rows.rows, hash=rows.digest, columns=rows.columns)
 

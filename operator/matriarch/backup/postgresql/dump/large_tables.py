@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
 from matriarch.backup.postgresql.logical.native import NATIVE
 from matriarch.postgres.sql import quote
+from matriarch.sql.catalog import read_sizes
 from matriarch.sql.server import Session
 
 LEAST = 8 << 20  # Minimum bytes on disk. A smaller table does not justify the second pg_dump.
@@ -48,23 +49,10 @@ async def find_large_tables(
     plain = [t for t in tables if _is_plain(t)] if NATIVE is not None else []
     if not plain or not await session.fetchval(_HARMLESS, _LOCKS * len(tables)):
         return []
-    rows = await session.fetch(_BIG, [t.schema for t in plain], [t.name for t in plain], LEAST, most or MOST)
-    known = {(t.schema, t.name): t for t in plain}
-    return [LargeTable(known[r["schema"], r["name"]], tuple(r["columns"])) for r in rows]
+    sizes = await read_sizes(session, plain)
+    large = sorted((table for table in plain if sizes[table.oid] >= LEAST), key=lambda table: -sizes[table.oid])
+    return [LargeTable(table, table.copied_columns) for table in large[: most or MOST]]
 
-
-_BIG = """
-    SELECT schema, name, columns FROM (
-        SELECT n.nspname AS schema, c.relname AS name, pg_catalog.pg_table_size(c.oid) AS size,
-               array(SELECT a.attname::text FROM pg_catalog.pg_attribute a
-                     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-                     ORDER BY a.attnum) AS columns
-        FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
-        JOIN pg_catalog.pg_namespace n ON n.nspname = wanted.schema
-        JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name
-        WHERE c.relkind = 'r') AS tables
-    WHERE size >= $3 ORDER BY size DESC LIMIT $4
-"""
 
 _HARMLESS = """
     SELECT $1 <= current_setting('max_locks_per_transaction')::bigint
@@ -85,6 +73,6 @@ def _is_plain(table: DumpedTable) -> bool:
     pg_dump keeps tables with money columns, whose text depends on a setting, and tables with names that would break a
     line of the dump. It also keeps partitions whose rows it loads through the partition root.
     """
-    if not table.columns or table.money or table.moves_within:
+    if not table.copied_columns or table.money or table.moves_within:
         return False
-    return not any(_CONTROL.search(name) for name in (table.schema, table.name, *table.columns))
+    return not any(_CONTROL.search(name) for name in (table.schema, table.name, *table.copied_columns))

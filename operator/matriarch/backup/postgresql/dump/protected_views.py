@@ -14,10 +14,10 @@ import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from matriarch.backup.postgresql.logical.fingerprint import USER_RELATION
 from matriarch.common.cancellation import StopFlag
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_RELATION
 
 _VIEWS = f"""
     WITH RECURSIVE reads AS (

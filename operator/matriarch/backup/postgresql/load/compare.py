@@ -42,7 +42,7 @@ async def measure(
     wanted = {
         (t.schema, t.name): t
         for t in tables
-        if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.columns)
+        if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.copied_columns)
     }
     waiting = deque(
         await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])

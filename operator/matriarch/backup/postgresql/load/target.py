@@ -26,6 +26,7 @@ from matriarch.jobs.result import RestoreResult
 from matriarch.postgres.config.preload import CLOSED
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.server import Server, Session
+from matriarch.sql.user_objects import USER_RELATION, USER_SCHEMA, outside_extensions
 
 _LOCK = 0x6D61_7472_6961_7263  # Advisory lock key ("matriarc") that allows one restore at a time per server.
 _LOCK_WAIT = 100.0  # Seconds. TCP keepalives end the session of a vanished Job within this time.
@@ -80,22 +81,16 @@ async def finished(session: Session, restore_id: str) -> RestoreResult | None:
 
 async def find_user_object(session: Session) -> str | None:
     """Return the name of a user object in this database, for a message, or None if the database is empty."""
-    found: str | None = await session.fetchval("""
+    found: str | None = await session.fetchval(f"""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
-        JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        WHERE n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname !~ '^pg_(toast|temp)'
-          AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
-                          AND d.objid = c.oid AND d.deptype = 'e')
+        JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE {USER_RELATION}
         UNION ALL
         SELECT format('%s.%s()', n.nspname, p.proname) FROM pg_catalog.pg_proc p
-        JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
-        WHERE n.nspname NOT IN ('pg_catalog', 'information_schema')
-          AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_proc'::regclass
-                          AND d.objid = p.oid AND d.deptype = 'e')
+        JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace WHERE {USER_SCHEMA} AND {outside_extensions("p")}
         UNION ALL
         SELECT format('large object %s', oid) FROM pg_catalog.pg_largeobject_metadata
         LIMIT 1
-    """)
+    """)  # noqa: S608 - made of constants
     return found
 
 

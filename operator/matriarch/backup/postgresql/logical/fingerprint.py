@@ -21,8 +21,11 @@ import asyncpg
 from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 from matriarch.postgres.sql import quote, quote_list
 from matriarch.repository.manifest_body import LargeObjects, Sequence, Table
+from matriarch.sql import catalog
 from matriarch.sql.rows import combine_hashes, hash_rows
+from matriarch.sql.sequences import Position, SequenceFacts, read_positions, read_sequences
 from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_RELATION
 
 LARGEST_WHOLE = 64 << 20
 """Size in bytes of the biggest large object that the server hashes in one piece.
@@ -35,97 +38,57 @@ PIECE = 1 << 20
 RESTORE_RECORDS = "matriarch.restores"
 """The table in the database `postgres` in which restores record their results."""
 
-USER_RELATION = f"""
-    n.nspname NOT IN ('pg_catalog', 'information_schema') AND n.nspname !~ '^pg_(toast|temp)'
-    AND c.relpersistence <> 't'
-    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::regclass
-                    AND d.objid = c.oid AND d.deptype = 'e')
+DUMPED_RELATION = f"""
+    {USER_RELATION}
     AND NOT (pg_catalog.current_database() = 'postgres' AND n.nspname || '.' || c.relname = '{RESTORE_RECORDS}')
 """
-"""SQL condition: pg_class row `c` in pg_namespace row `n` belongs to a user."""
+"""SQL condition: pg_class row `c` in pg_namespace row `n` is part of a backup."""
 
-
-LEAVES_CHANGE = """
-    EXISTS (SELECT FROM pg_catalog.pg_partition_ancestors(c.oid) a
-            JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = a.relid
-            WHERE p.partstrat = 'h' AND EXISTS (
-                SELECT FROM pg_catalog.pg_opclass o WHERE o.oid = ANY (p.partclass::oid[]) AND o.opcname = 'enum_ops'))
+# The types whose text a restore may not reproduce, with the arrays and domains that are made of them. For money, that
+# includes ranges and composite types.
+_UNSTABLE_TYPES = """
+    WITH RECURSIVE parts (whole, part, is_simple) AS MATERIALIZED (
+        SELECT oid, coalesce(nullif(typbasetype, 0), typelem), true FROM pg_type WHERE typbasetype <> 0 OR typelem <> 0
+        UNION ALL SELECT rngtypid, rngsubtype, false FROM pg_range
+        UNION ALL SELECT (SELECT nullif(reltype, 0) FROM pg_class WHERE oid = attrelid), atttypid, false
+                  FROM pg_attribute WHERE atttypid >= 16384 OR atttypid = ANY ('{money,money[]}'::regtype[])
+    ), unstable (kind, type) AS (
+        SELECT CASE WHEN typname ~ '^reg' THEN 'naming' ELSE typname END, oid FROM pg_catalog.pg_type
+        WHERE typnamespace = 'pg_catalog'::regnamespace AND typname ~ '^(money$|xml$|reg)'
+        UNION
+        SELECT kind, whole FROM unstable JOIN parts ON part = type AND (is_simple OR kind = 'money'))
+    SELECT type, kind FROM unstable
 """
-"""SQL condition: pg_class row `c` is a partition of a table that is hash-partitioned on an enum.
-
-Enum hashes depend on OIDs, so a restore may route its rows to other partitions.
-"""
+_ROOTS = f"SELECT c.oid, pg_partition_root(c.oid)::text FROM pg_class c WHERE {catalog.HASHED_ON_ENUM}"  # noqa: S608
 
 
-@dataclass(frozen=True, slots=True)
-class DumpedTable:
+@dataclass(frozen=True, kw_only=True)
+class DumpedTable(catalog.Table):
     """A table whose rows a dump contains."""
 
-    schema: str
-    name: str
-    columns: tuple[str, ...]  # Sorted by name.
-    unlogged: bool
     money: bool = False  # Has a column whose text depends on lc_monetary, so the server must hash the table.
     moves_within: str = ""  # The partition root, if a restore may route the rows to other partitions of it.
     naming: tuple[str, ...] = ()  # Columns of OID alias types such as regclass.
     xml: tuple[str, ...] = ()
 
-    @property
-    def identifier(self) -> str:
-        return f"{quote(self.schema)}.{quote(self.name)}"
-
 
 async def find_tables(session: Session) -> list[DumpedTable]:
     """Return the tables whose rows pg_dump writes, sorted by name. Leaf partitions are listed individually."""
-    rows = await session.fetch(f"""
-        WITH RECURSIVE money(type) AS (
-            SELECT 'pg_catalog.money'::regtype::oid
-            UNION
-            SELECT t.oid FROM money m JOIN pg_catalog.pg_type t
-            ON t.typelem = m.type OR t.typbasetype = m.type
-            OR EXISTS (SELECT FROM pg_catalog.pg_range r WHERE m.type = r.rngsubtype AND t.oid IN (r.rngtypid))
-            OR EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = t.typrelid AND a.atttypid = m.type
-                       AND t.typrelid <> 0 AND NOT a.attisdropped)),
-        naming(type) AS (
-            SELECT oid FROM pg_catalog.pg_type WHERE typnamespace = 'pg_catalog'::regnamespace AND typname IN
-                ('regclass', 'regcollation', 'regconfig', 'regdictionary', 'regnamespace', 'regoper', 'regoperator',
-                 'regproc', 'regprocedure', 'regrole', 'regtype')
-            UNION
-            SELECT t.oid FROM naming m JOIN pg_catalog.pg_type t ON t.typelem = m.type OR t.typbasetype = m.type),
-        xml(type) AS (
-            SELECT 'pg_catalog.xml'::regtype::oid
-            UNION
-            SELECT t.oid FROM xml m JOIN pg_catalog.pg_type t ON t.typelem = m.type OR t.typbasetype = m.type)
-        SELECT n.nspname AS schema, c.relname AS name, c.relpersistence = 'u' AS unlogged,
-               array(SELECT a.attname::text FROM pg_catalog.pg_attribute a JOIN naming m ON m.type = a.atttypid
-                     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-                     ORDER BY a.attname COLLATE "C") AS naming,
-               array(SELECT a.attname::text FROM pg_catalog.pg_attribute a JOIN xml m ON m.type = a.atttypid
-                     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-                     ORDER BY a.attname COLLATE "C") AS xml,
-               EXISTS (SELECT FROM pg_catalog.pg_attribute a JOIN money m ON m.type = a.atttypid
-                       WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped) AS money,
-               CASE WHEN c.relispartition AND {LEAVES_CHANGE} THEN pg_catalog.pg_partition_root(c.oid)::text ELSE ''
-                   END AS root,
-               array(SELECT a.attname::text FROM pg_catalog.pg_attribute a
-                     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-                     ORDER BY a.attname COLLATE "C") AS columns
-        FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        WHERE c.relkind = 'r' AND {USER_RELATION}
-        ORDER BY n.nspname COLLATE "C", c.relname COLLATE "C"
-    """)  # noqa: S608 - made of constants
+    kinds = {row[0]: row[1] for row in await session.fetch(_UNSTABLE_TYPES)}
+    roots = {row[0]: row[1] for row in await session.fetch(_ROOTS)}
+
+    def columns_of(kind: str, table: catalog.Table) -> tuple[str, ...]:
+        return tuple(sorted(c.name for c in table.columns if kinds.get(c.type_oid) == kind and not c.generated))
+
     return [
         DumpedTable(
-            r["schema"],
-            r["name"],
-            tuple(r["columns"]),
-            r["unlogged"],
-            r["money"],
-            r["root"],
-            tuple(r["naming"]),
-            tuple(r["xml"]),
+            **vars(table),
+            money=any(kinds.get(column.type_oid) == "money" for column in table.columns),
+            moves_within=roots.get(table.oid, ""),
+            naming=columns_of("naming", table),
+            xml=columns_of("xml", table),
         )
-        for r in rows
+        for table in await catalog.read_tables(session, f"c.relkind = 'r' AND {DUMPED_RELATION}")
     ]
 
 
@@ -189,7 +152,7 @@ async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[
 
 
 async def hash_table(session: Session, table: DumpedTable) -> Table:
-    digest = await hash_rows(session, quote_list(table.columns), f"ONLY {table.identifier}")
+    digest = await hash_rows(session, quote_list(table.sorted_columns), table.own_rows)
     return Table(schema=table.schema, name=table.name, rows=digest.rows, hash=digest.hash)
 
 
@@ -198,48 +161,26 @@ async def measure_table(session: Session, wanted: Table, there: DumpedTable) -> 
     return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
 
 
-async def read_sequences(
-    session: Session, ignored: Callable[[str, str], bool] = lambda *_: False
-) -> dict[tuple[str, str], tuple[int, int, bool]]:
-    """Return (schema, name) → (increment, last_value, is_called) as of now. Sequences ignore snapshots."""
-    rows = await session.fetch(f"""
-        SELECT n.nspname AS schema, c.relname AS name, s.seqincrement AS increment
-        FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-        JOIN pg_catalog.pg_sequence s ON s.seqrelid = c.oid
-        WHERE c.relkind = 'S' AND {USER_RELATION}
-          AND NOT (c.relpersistence = 'u' AND pg_catalog.pg_is_in_recovery()) -- a standby has nothing of those
-    """)  # noqa: S608 - made of constants
-    rows = [r for r in rows if not ignored(r["schema"], r["name"])]
-    found: dict[tuple[str, str], tuple[int, int, bool]] = {}
-    for start in range(0, len(rows), 200):
-        some = rows[start : start + 200]
-        values = await session.fetch(
-            " UNION ALL ".join(
-                f"SELECT {i} AS i, last_value, is_called FROM {quote(r['schema'])}.{quote(r['name'])}"  # noqa: S608 - quoted
-                for i, r in enumerate(some)
-            )
-        )
-        for value in values:
-            r = some[value["i"]]
-            found[r["schema"], r["name"]] = (r["increment"], value["last_value"], value["is_called"])
-    return found
+async def find_sequences(session: Session, ignored: Callable[[str, str], bool]) -> dict[SequenceFacts, Position]:
+    """Return the dumped sequences with their positions as of now."""
+    found = await read_sequences(session, DUMPED_RELATION)
+    return await read_positions(session, [each for each in found if not ignored(each.schema, each.name)])
 
 
-def sequence_ranges(
-    first: dict[tuple[str, str], tuple[int, int, bool]], last: dict[tuple[str, str], tuple[int, int, bool]]
-) -> tuple[Sequence, ...]:
+def sequence_ranges(first: dict[SequenceFacts, Position], last: dict[SequenceFacts, Position]) -> tuple[Sequence, ...]:
     """Combine the sequence values read before and after a dump into manifest entries."""
+    ends = {each.oid: position for each, position in (*first.items(), *last.items())}
     return tuple(
         Sequence(
-            schema=schema,
-            name=name,
-            increment=increment,
-            first=value,
-            first_called=called,
-            last=last.get((schema, name), (increment, value, called))[1],
-            last_called=last.get((schema, name), (increment, value, called))[2],
+            schema=each.schema,
+            name=each.name,
+            increment=each.increment,
+            first=start.value,
+            first_called=start.is_called,
+            last=ends[each.oid].value,
+            last_called=ends[each.oid].is_called,
         )
-        for (schema, name), (increment, value, called) in sorted(first.items())
+        for each, start in first.items()
     )
 
 
@@ -333,7 +274,7 @@ async def compare(
         if table is None:
             differences.append(Difference(label, "is missing"))
             continue
-        if missing := sorted(set(wanted.columns or ()) - set(table.columns)):
+        if missing := sorted(set(wanted.columns or ()) - set(table.sorted_columns)):
             differences.append(Difference(label, f"has no column {missing[0]}"))
             continue
         actual = (measured_before or {}).get((wanted.schema, wanted.name)) or await measure_table(
@@ -352,7 +293,8 @@ async def compare(
     if exact:
         extra = (f"{t.schema}.{t.name}" for t in found.values())
         differences += [Difference(f"table {name}", "is not in the backup", extra_table=name) for name in extra]
-    differences += _compare_sequences(sequences, await read_sequences(session, ignored))
+    positions = {(each.schema, each.name): at for each, at in (await find_sequences(session, ignored)).items()}
+    differences += _compare_sequences(sequences, positions)
     differences += await _compare_large_objects(session, large_objects)
     return differences
 
@@ -370,25 +312,19 @@ def _compare_rows(label: str, wanted: Table, actual: Table) -> list[Difference]:
     return []
 
 
-def _compare_sequences(
-    wanted: tuple[Sequence, ...], actual: dict[tuple[str, str], tuple[int, int, bool]]
-) -> list[Difference]:
+def _compare_sequences(wanted: tuple[Sequence, ...], actual: dict[tuple[str, str], Position]) -> list[Difference]:
     differences = []
     for sequence in wanted:
         label = f"sequence {sequence.schema}.{sequence.name}"
         if (sequence.schema, sequence.name) not in actual:
             differences.append(Difference(label, "is missing"))
             continue
-        _, value, called = actual[sequence.schema, sequence.name]
-        sign = 1 if sequence.increment > 0 else -1
-        first = (sign * sequence.first, sequence.first_called)
-        last = (sign * sequence.last, sequence.last_called)
+        position = actual[sequence.schema, sequence.name]
+        first = Position(sequence.first, sequence.first_called).progress(sequence.increment)
+        last = Position(sequence.last, sequence.last_called).progress(sequence.increment)
         if first > last:  # The sequence was reset or wrapped around during the dump, so any value may be correct.
             continue
-        if not first <= (sign * value, called) <= last:
-            differences.append(
-                Difference(
-                    label, f"is at {value}, but the backup has a value between {sequence.first} and {sequence.last}"
-                )
-            )
+        if not first <= position.progress(sequence.increment) <= last:
+            expected = f"a value between {sequence.first} and {sequence.last}"
+            differences.append(Difference(label, f"is at {position.value}, but the backup has {expected}"))
     return differences

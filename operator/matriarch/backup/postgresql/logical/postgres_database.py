@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.backup.postgresql.logical.fingerprint import RESTORE_RECORDS, USER_RELATION
+from matriarch.backup.postgresql.logical.fingerprint import DUMPED_RELATION, RESTORE_RECORDS
 from matriarch.postgres.config.pgbouncer import LOOKUP_SCHEMA
 from matriarch.postgres.monitoring import MONITOR_SCHEMA
 from matriarch.postgres.sql import quote
@@ -27,7 +27,7 @@ _UNUSED_SCHEMAS = f"""
     FROM pg_catalog.pg_namespace n
     WHERE n.nspname = ANY ($1)
       AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c
-                      WHERE c.relnamespace = n.oid AND c.relkind IN ('r', 'p', 'S') AND {USER_RELATION})
+                      WHERE c.relnamespace = n.oid AND c.relkind IN ('r', 'p', 'S') AND {DUMPED_RELATION})
       AND NOT EXISTS (
           SELECT FROM pg_catalog.pg_depend member
           JOIN pg_catalog.pg_depend d ON (d.refclassid, d.refobjid) = (member.classid, member.objid),
@@ -62,6 +62,6 @@ async def has_user_tables(session: Session) -> bool:
     """Return whether the session's database has a table that belongs to neither the operator nor an extension."""
     found: bool = await session.fetchval(f"""
         SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-                       WHERE c.relkind IN ('r', 'p') AND {USER_RELATION})
+                       WHERE c.relkind IN ('r', 'p') AND {DUMPED_RELATION})
     """)  # noqa: S608 - made of constants
     return found

@@ -87,9 +87,8 @@ def properties_sql(properties: Properties, name: str) -> list[str]:
         for each in properties.grants:
             grant = grants.Grant(f"DATABASE {database}", each.grantee, each.privilege, each.grantable)
             statements.append(f"{grant.grant_sql()};")
-    for setting in properties.settings:
-        statements.append(StoredSetting(setting.role or "", name, setting.name, setting.value).set_sql() + ";")
-    return statements
+    settings = (StoredSetting(each.role or "", name, each.name, each.value) for each in properties.settings)
+    return statements + [f"{setting.set_sql()};" for setting in settings]
 
 
 def last_options(properties: Properties) -> str:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 import asyncpg
 
-from matriarch.backup.postgresql.logical.fingerprint import USER_RELATION, DumpedTable
+from matriarch.backup.postgresql.logical.fingerprint import DUMPED_RELATION, DumpedTable
 from matriarch.backup.postgresql.owner.limits import read_restore_limits
 from matriarch.backup.postgresql.owner.schemas import read_schemas, schemas_to_omit
 from matriarch.common.cancellation import StopFlag
@@ -28,7 +28,7 @@ LOCK_TIMEOUT = 5  # Seconds. The application's queries queue behind the waiting 
 
 _FORCED = f"""
     SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE c.relkind = 'r' AND row_security_active(c.oid) AND pg_has_role(c.relowner, 'USAGE') AND {USER_RELATION}
+    WHERE c.relkind = 'r' AND row_security_active(c.oid) AND pg_has_role(c.relowner, 'USAGE') AND {DUMPED_RELATION}
       AND NOT current_setting('transaction_read_only')::boolean
     ORDER BY 1, 2
 """  # noqa: S608 - made of constants
@@ -132,10 +132,12 @@ async def copy_forced_tables(
         await output(f"\\restrict {key}\n".encode())
     await output(b"SET client_encoding = 'UTF8';\n\n")
     for table in tables:
-        columns = f"({', '.join(map(quote, table.columns))})" if table.columns else ""
+        columns = f"({', '.join(map(quote, table.sorted_columns))})" if table.sorted_columns else ""
         await output(f"COPY {table.moves_within or table.identifier} {columns} FROM stdin;\n".encode())
         async with unforced(session, table):
-            await session.copy_from_table(table.name, schema_name=table.schema, columns=table.columns, output=output)
+            await session.copy_from_table(
+                table.name, schema_name=table.schema, columns=table.sorted_columns, output=output
+            )
         await output(b"\\.\n\n")
     if restricted:
         await output(f"\\unrestrict {key}\n\n".encode())

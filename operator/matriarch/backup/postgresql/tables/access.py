@@ -76,8 +76,8 @@ async def plan_access(live: Session, table: SourceTable) -> CopyAccess:
     keeps_owner = acts_as_owner and old.owner == new.owner and old.owner_can_read and new.owner_can_read
     return CopyAccess(
         owner=old.owner if is_superuser and keeps_owner else user,
-        row_security=old.row_security or new.row_security,
-        forced_row_security=old.forced_row_security or new.forced_row_security,
+        row_security=any(part.row_security for part in old.parts + new.parts),
+        forced_row_security=any(part.forced_row_security for part in old.parts + new.parts),
     )
 
 

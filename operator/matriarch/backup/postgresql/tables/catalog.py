@@ -8,42 +8,22 @@ from dataclasses import dataclass
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.table_names import COPY_MARK, TableName, resolve_tables
+from matriarch.sql.catalog import Table, find_table, read_sizes, read_trees
 from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_SCHEMA
 
-_RELATIONS = """
+_RELATIONS = f"""
     SELECT nspname, relname, starts_with(coalesce(obj_description(c.oid, 'pg_class'), ''), $1)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND nspname !~ '^pg_' AND nspname <> 'information_schema'
-"""
-_TABLE = """
-    SELECT c.oid, c.relkind::text, pg_get_userbyid(c.relowner),
-           has_table_privilege(c.relowner, c.oid, 'SELECT') AND has_schema_privilege(c.relowner, n.oid, 'USAGE'), tree.*
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (
-        WITH RECURSIVE parts (oid) AS (SELECT c.oid UNION SELECT inhrelid FROM pg_inherits, parts WHERE inhparent = oid)
-        SELECT bool_or(relrowsecurity), bool_or(relrowsecurity AND relforcerowsecurity), bool_or(relkind = 'f'),
-               bool_or(relpersistence = 'u'), array_agg(oid)
-        FROM parts JOIN pg_class USING (oid)) tree
-    WHERE nspname = $1 AND relname = $2
-"""
-_CHILDREN = """
-    SELECT nspname, relname FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid
-    JOIN pg_namespace n ON n.oid = relnamespace WHERE inhparent = $1 AND relpersistence <> 't' ORDER BY 1, 2
-"""
+    WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND {USER_SCHEMA}
+"""  # noqa: S608 - made of constants
+_CAN_READ = "SELECT has_table_privilege($1::name, $2::oid, 'SELECT') AND has_schema_privilege($1, $3::text, 'USAGE')"
 
 
-@dataclass(frozen=True, slots=True)
-class TableFacts:
-    """A table together with its partitions and child tables."""
-
-    oid: int
-    kind: str
-    owner: str
+@dataclass(frozen=True, kw_only=True)
+class TableFacts(Table):
     owner_can_read: bool
-    row_security: bool
-    forced_row_security: bool
-    has_foreign_rows: bool
-    has_unlogged_rows: bool
-    parts: list[int]
+    parts: list[Table]  # itself, its partitions and its child tables
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +36,10 @@ class SourceTable:
 
 
 async def read_table(session: Session, name: TableName) -> TableFacts | None:
-    row = await session.fetchrow(_TABLE, *name)
-    return TableFacts(*row) if row else None
+    if (table := await find_table(session, *name)) is None:
+        return None
+    can_read = await session.fetchval(_CAN_READ, table.owner, table.oid, table.schema)
+    return TableFacts(**vars(table), owner_can_read=can_read, parts=await read_trees(session, [table.oid]))
 
 
 async def select_tables(session: Session, typed: Sequence[str], *, has_unlogged_rows: bool) -> list[SourceTable]:
@@ -76,12 +58,9 @@ async def select_tables(session: Session, typed: Sequence[str], *, has_unlogged_
             raise Refused(f"{name.sql} {obstacle}", reason=Reason.UNSUPPORTED_TABLE)
         children: tuple[TableName, ...] = ()
         if facts.kind == "r" and not await _is_hypertable(session, name):
-            children = tuple(TableName(*row) for row in await session.fetch(_CHILDREN, facts.oid))
-        size = await session.fetchval(
-            "SELECT sum(pg_table_size(part))::bigint FROM unnest($1::oid[]) part",
-            [facts.oid] if children else facts.parts,
-        )
-        tables[name] = SourceTable(name, facts, children, size)
+            children = tuple(TableName(part.schema, part.name) for part in facts.parts if facts.oid in part.parents)
+        sizes = await read_sizes(session, [facts] if children else facts.parts)
+        tables[name] = SourceTable(name, facts, children, sum(sizes.values()))
         pending += children
     return list(tables.values())
 
@@ -89,9 +68,9 @@ async def select_tables(session: Session, typed: Sequence[str], *, has_unlogged_
 async def _obstacle(session: Session, table: TableFacts, *, has_unlogged_rows: bool) -> str:
     if table.kind in ("v", "m"):
         return "is a view. Restore the tables that it reads."
-    if table.has_foreign_rows or await _is_distributed(session, table):
+    if any(part.kind == "f" for part in table.parts) or await _is_distributed(session, table):
         return "has rows on other servers, which this backup lacks. Restore into a new cluster."
-    if table.has_unlogged_rows and not has_unlogged_rows:
+    if any(part.unlogged for part in table.parts) and not has_unlogged_rows:
         return "is unlogged, so only a logical backup of a primary has its rows."
     return ""
 

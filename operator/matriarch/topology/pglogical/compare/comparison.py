@@ -16,7 +16,7 @@ from matriarch.jobs.comparison_spec import MOST_FINDINGS, Comparison, Finding
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.compare import rows
 from matriarch.topology.pglogical.compare.rows import Versions, await_delivery, differing_rows, differs, read_versions
-from matriarch.topology.pglogical.compare.tables import ForeignKey, Key, Table, read_foreign_keys, read_tables
+from matriarch.topology.pglogical.compare.tables import ComparedTable, Key, OrphanCheck, read_orphan_checks, read_tables
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +56,7 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
             if lacking[name]
         ]
     divergent_tables = len({finding.table for finding in findings})
-    for key in await read_foreign_keys(next(iter(sessions.values()))) if not unlike else ():
+    for key in await read_orphan_checks(next(iter(sessions.values()))) if not unlike else ():
         counts = {name: await _count_orphans(sessions, name, key) for name in sessions}
         orphaned += max(counts.values())
         findings += [
@@ -75,7 +75,7 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
     )
 
 
-async def _divergent_rows(sessions: Mapping[str, Connection], table: Table) -> AsyncIterator[Versions]:
+async def _divergent_rows(sessions: Mapping[str, Connection], table: ComparedTable) -> AsyncIterator[Versions]:
     suspects: dict[Key, list[Versions]] = {}
     async for batch in differing_rows(list(sessions.values()), table):
         suspects |= {key: [versions] for key, versions in batch.items()}
@@ -88,7 +88,7 @@ async def _divergent_rows(sessions: Mapping[str, Connection], table: Table) -> A
 
 
 async def _confirm(
-    sessions: Mapping[str, Connection], table: Table, suspects: Mapping[Key, list[Versions]]
+    sessions: Mapping[str, Connection], table: ComparedTable, suspects: Mapping[Key, list[Versions]]
 ) -> list[Versions]:
     """Read the suspects again until each is judged, and return the divergent ones."""
     while keys := [key for key, reads in suspects.items() if judge(reads) == "unknown"]:
@@ -101,7 +101,7 @@ async def _confirm(
     return [reads[-1] for reads in suspects.values() if judge(reads) == "divergent"]
 
 
-async def _count_orphans(sessions: Mapping[str, Connection], name: str, key: ForeignKey) -> int:
+async def _count_orphans(sessions: Mapping[str, Connection], name: str, key: OrphanCheck) -> int:
     """Count the rows whose parent is still missing after the links have delivered."""
     query = f"{key.orphans} LIMIT {MOST_MISSING_PARENTS}"
     before = Counter({row[0]: row[1] for row in await sessions[name].fetch(query)})

@@ -3,7 +3,7 @@
 Writes pause meanwhile. Each writer changes in one transaction that is not replicated, so a repair that is killed leaves
 every writer either repaired or unchanged, and can run again.
 """
-# ruff: noqa: S608 - `Table` quotes all names and values
+# ruff: noqa: S608 - `ComparedTable` quotes all names and values
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from matriarch.sql.copy import copy_rows
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical.compare.rows import await_delivery, differing_rows
-from matriarch.topology.pglogical.compare.tables import Table, read_tables
+from matriarch.topology.pglogical.compare.tables import ComparedTable, read_tables
 from matriarch.topology.pglogical.pause import ORIGIN, replace_lost_links, stop_writes
 
 log = logging.getLogger(__name__)
@@ -43,7 +43,9 @@ async def repair(members: Members, sessions: Mapping[str, Connection], source: s
     return changed
 
 
-async def _repair_writer(sessions: Mapping[str, Connection], source: str, name: str, tables: Sequence[Table]) -> int:
+async def _repair_writer(
+    sessions: Mapping[str, Connection], source: str, name: str, tables: Sequence[ComparedTable]
+) -> int:
     target, changed = sessions[name], 0
     await target.execute("SELECT pg_replication_origin_session_setup($1)", ORIGIN)
     async with target.transaction():
@@ -56,7 +58,7 @@ async def _repair_writer(sessions: Mapping[str, Connection], source: str, name: 
     return changed
 
 
-async def _repair_table(source: Connection, target: Connection, table: Table) -> int:
+async def _repair_table(source: Connection, target: Connection, table: ComparedTable) -> int:
     """Delete all differing rows before copying any, because they can hold values of another unique key."""
     changed = 0
     async for batch in differing_rows([source, target], table):

@@ -1,5 +1,5 @@
 """Find the rows that differ between writers, with short statements and bounded memory."""
-# ruff: noqa: S608 - `Table` quotes all names and values
+# ruff: noqa: S608 - `ComparedTable` quotes all names and values
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import asyncpg
 from matriarch.common.errors import Unavailable
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical import links
-from matriarch.topology.pglogical.compare.tables import Key, Table
+from matriarch.topology.pglogical.compare.tables import ComparedTable, Key
 from matriarch.topology.pglogical.pause import await_link
 
 CHUNK_ROWS = 5000
@@ -33,7 +33,7 @@ def differs(versions: Versions) -> bool:
     return len({version and version.hash for version in versions}) > 1
 
 
-async def differing_rows(sessions: Sequence[Connection], table: Table) -> AsyncIterator[dict[Key, Versions]]:
+async def differing_rows(sessions: Sequence[Connection], table: ComparedTable) -> AsyncIterator[dict[Key, Versions]]:
     """Yield the rows that differ now, in batches. Only the rows of a range whose hashes differ are fetched."""
     after: Key | None = None
     while True:
@@ -55,7 +55,7 @@ async def differing_rows(sessions: Sequence[Connection], table: Table) -> AsyncI
         after = last
 
 
-async def read_versions(sessions: Sequence[Connection], table: Table, condition: str) -> dict[Key, Versions]:
+async def read_versions(sessions: Sequence[Connection], table: ComparedTable, condition: str) -> dict[Key, Versions]:
     query = f"SELECT {table.key_text}, {table.row_hash}, xmin FROM {table.sql} WHERE {condition}"
     writers = [{tuple(row[0]): Version(row[1], row[2]) for row in rows} for rows in await _fetch_all(sessions, query)]
     return {key: tuple(rows.get(key) for rows in writers) for key in set().union(*writers)}

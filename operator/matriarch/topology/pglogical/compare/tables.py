@@ -7,6 +7,16 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from matriarch.postgres.sql import literal, quote
+from matriarch.sql import catalog
+from matriarch.sql.keys import (
+    DECLARED,
+    UniqueKey,
+    compare_all,
+    primary_key,
+    read_foreign_keys,
+    read_keys,
+    replica_identity_key,
+)
 from matriarch.sql.rows import row_hash
 from matriarch.sql.sessions import Connection
 
@@ -18,49 +28,18 @@ _SETTINGS = """
     SET bytea_output = hex; SET lc_monetary = 'C'; SET xmloption = content;
     SET statement_timeout = '1h'; SET transaction_timeout = 0; SET idle_session_timeout = 0
 """
-# The session sees only built-in operators. A key of an extension's type, such as citext, is compared as text.
-_TABLES = """
-    SELECT r.schema, r.name,
-           ARRAY(SELECT CASE WHEN o.opcnamespace = 'pg_catalog'::regnamespace THEN quote_ident(attname)
-                             ELSE format('concat(%I) COLLATE "C"', attname) END
-                 FROM unnest(i.indkey[:i.indnkeyatts - 1], i.indclass[:]) WITH ORDINALITY k (number, class, place)
-                 JOIN pg_attribute ON (attrelid, attnum) = (r.id, number) JOIN pg_opclass o ON o.oid = class
-                 ORDER BY place),
-           a.columns, a.types
-    FROM matriarch.relations r
-    JOIN pg_index i ON indrelid = r.id AND CASE identity_kind WHEN 'i' THEN indisreplident ELSE indisprimary END,
-         LATERAL (SELECT array_agg(attname::text ORDER BY attname) AS columns,
-                         array_agg(format_type(atttypid, atttypmod) ORDER BY attname) AS types
-                  FROM pg_attribute WHERE attrelid = r.id AND attnum > 0 AND NOT attisdropped AND attgenerated = '') a
-    WHERE r.id IN (SELECT set_reloid FROM pglogical.replication_set_table)
-"""
-_FOREIGN_KEYS = """
-    SELECT c.schema, c.name, conname, CASE c.kind WHEN 'r' THEN 'ONLY ' ELSE '' END || c.id,
-           CASE p.relkind WHEN 'r' THEN 'ONLY ' ELSE '' END || confrelid::regclass, k.columns, k.condition
-    FROM pg_constraint JOIN matriarch.relations c ON c.id = conrelid JOIN pg_class p ON p.oid = confrelid,
-         LATERAL (SELECT string_agg(format('child.%I', a.attname), ', ') AS columns,
-                         string_agg(format('parent.%I OPERATOR(%s.%s) child.%I%s', b.attname,
-                                           oprnamespace::regnamespace, oprname, a.attname,
-                                           ' COLLATE ' || nullif(b.attcollation, 0)::regcollation),
-                                    ' AND ') AS condition
-                  FROM unnest(conkey, confkey, conpfeqop) u (own, other, equals) JOIN pg_operator o ON o.oid = equals
-                  JOIN pg_attribute a ON (a.attrelid, a.attnum) = (conrelid, own)
-                  JOIN pg_attribute b ON (b.attrelid, b.attnum) = (confrelid, other)) k
-    WHERE contype = 'f' AND convalidated AND conparentid = 0 ORDER BY 1, 2, 3
-"""
+_REPLICATED = "c.oid IN (SELECT id FROM matriarch.relations JOIN pglogical.replication_set_table ON set_reloid = id)"
+_VALIDATED = f"{DECLARED} AND convalidated AND conrelid IN (SELECT id FROM matriarch.relations)"  # noqa: S608
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class ComparedTable:
     schema: str
     name: str
+    label: str
     key: tuple[str, ...]  # SQL expressions
     columns: tuple[str, ...]  # sorted by name, without generated ones
     types: tuple[str, ...]
-
-    @property
-    def label(self) -> str:
-        return _label(self.schema, self.name)
 
     @property
     def sql(self) -> str:
@@ -92,7 +71,7 @@ class Table:
 
 
 @dataclass(frozen=True, slots=True)
-class ForeignKey:
+class OrphanCheck:
     table: str
     name: str
     orphans: str  # a query for the number of orphans of each missing parent
@@ -103,27 +82,43 @@ def _row(key: Key) -> str:
     return f"({', '.join(map(literal, key))})"
 
 
-def _label(schema: str, name: str) -> str:
-    return name if schema == "public" else f"{schema}.{name}"
-
-
-async def read_tables(sessions: Mapping[str, Connection]) -> tuple[list[Table], list[str]]:
+async def read_tables(sessions: Mapping[str, Connection]) -> tuple[list[ComparedTable], list[str]]:
     """Set the sessions up. Return the tables that are defined alike on all writers, and the labels of the others."""
     found = []
     for session in sessions.values():
         await session.execute(_SETTINGS)
-        found.append({Table(row[0], row[1], *map(tuple, row[2:])) for row in await session.fetch(_TABLES)})
+        tables = await catalog.read_tables(session, _REPLICATED)
+        keys = await read_keys(session, (table.oid for table in tables))
+        found.append(
+            {
+                _describe(t, key)
+                for t in tables
+                if (key := replica_identity_key(t, keys[t.oid]) or primary_key(keys[t.oid]))
+            }
+        )
     alike = set.intersection(*found)
     return sorted(alike, key=lambda table: table.label), sorted({table.label for table in set.union(*found) - alike})
 
 
-async def read_foreign_keys(session: Connection) -> list[ForeignKey]:
-    return [
-        ForeignKey(
-            _label(schema, table),
-            name,
-            f"SELECT {row_hash(columns)}, count(*) FROM {child} child WHERE num_nulls({columns}) = 0"  # noqa: S608
-            f" AND NOT EXISTS (SELECT FROM {parent} parent WHERE {condition}) GROUP BY 1 ORDER BY 1",
-        )
-        for schema, table, name, child, parent, columns, condition in await session.fetch(_FOREIGN_KEYS)
-    ]
+def _describe(table: catalog.Table, key: UniqueKey) -> ComparedTable:
+    # The session sees only built-in operators. A key of an extension's type, such as citext, is compared as text.
+    parts = tuple(
+        quote(name) if is_built_in else f'concat({quote(name)}) COLLATE "C"'
+        for name, is_built_in in zip(key.columns, key.built_in, strict=True)
+    )
+    types = tuple(c.type for c in sorted(table.columns, key=lambda c: c.name) if not c.generated)
+    return ComparedTable(table.schema, table.name, table.label, parts, table.sorted_columns, types)
+
+
+async def read_orphan_checks(session: Connection) -> list[OrphanCheck]:
+    checks = []
+    for key in await read_foreign_keys(session, _VALIDATED):
+        own = [quote("child", name) for name in key.columns]
+        refers = compare_all(key.comparisons, [quote("parent", name) for name in key.parent_columns], own)
+        columns = ", ".join(own)
+        orphans = f"""
+            SELECT {row_hash(columns)}, count(*) FROM {key.child.own_rows} child
+            WHERE num_nulls({columns}) = 0 AND NOT EXISTS (SELECT FROM {key.parent.own_rows} parent WHERE {refers})
+            GROUP BY 1 ORDER BY 1"""  # noqa: S608
+        checks.append(OrphanCheck(key.child.label, key.name, orphans))
+    return sorted(checks, key=lambda check: (check.table, check.name))

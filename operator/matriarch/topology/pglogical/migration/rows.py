@@ -14,6 +14,7 @@ from typing import TypeAlias
 from matriarch.migrations.drivers.base import StepError
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.postgres.sql import quote_list
+from matriarch.sql.catalog import resolve_table
 from matriarch.sql.copy import copy_rows
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.rows import row_hash
@@ -31,11 +32,6 @@ SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex; SET LOCAL xmlopt
 
 _HASH = row_hash("t.*")
 _MASK = 4095
-_TABLE = """
-SELECT id::oid, schema, name, ARRAY(SELECT attname::text FROM pg_attribute
-                                     WHERE attrelid = id AND attnum > 0 AND NOT attisdropped AND attgenerated = '')
-  FROM matriarch.relations WHERE id = $1::text::regclass
-"""
 # What would fire even in copy mode.
 _ALWAYS_FIRING = """
 SELECT format('%s %I', kind, name), CASE mode WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END
@@ -47,7 +43,7 @@ SELECT format('%s %I', kind, name), CASE mode WHEN 'A' THEN 'ALWAYS' ELSE 'REPLI
 
 async def read_buckets(session: Session, table: str) -> Buckets:
     hashes = f"SELECT {_HASH} AS hash FROM ONLY {table} t OFFSET 0"
-    async with all_rows_visible(session, [await session.fetchval(_TABLE, table)]):
+    async with all_rows_visible(session, [(await resolve_table(session, table)).oid]):
         found = await session.fetch(f"SELECT hash & {_MASK}, (count(*), sum(hash))::text FROM ({hashes}) h GROUP BY 1")
     return {row[0]: row[1] for row in found}
 
@@ -67,13 +63,14 @@ async def copy_buckets(source: Session, target: Session, table: str, expected: B
         return
     log.info("copying the first writer's rows of %s", table)
     selection = f"FROM ONLY {table} t WHERE {_HASH} & {_MASK} = ANY ('{{{','.join(map(str, differing))}}}')"
-    ((oid, schema, name, columns),) = await target.fetch(_TABLE, table)
-    firing = await target.fetch(_ALWAYS_FIRING, oid)
+    original, copy = await resolve_table(source, table), await resolve_table(target, table)
+    query = f"SELECT {quote_list(copy.copied_columns)} {selection}"
+    firing = await target.fetch(_ALWAYS_FIRING, copy.oid)
     disable = "".join(f"ALTER TABLE ONLY {table} DISABLE {what};" for what, _ in firing)
     enable = "".join(f"ALTER TABLE ONLY {table} ENABLE {mode} {what};" for what, mode in firing)
-    async with all_rows_visible(source, [await source.fetchval(_TABLE, table)]), all_rows_visible(target, [oid]):
+    async with all_rows_visible(source, [original.oid]), all_rows_visible(target, [copy.oid]):
         await target.execute(f"{disable} SELECT matriarch.copy_mode(true); DELETE {selection}")
-        await copy_rows(source, target, (schema, name), columns, query=f"SELECT {quote_list(columns)} {selection}")
+        await copy_rows(source, target, (copy.schema, copy.name), copy.copied_columns, query=query)
         await target.execute(f"SELECT matriarch.copy_mode(false); {enable}")
     if await read_buckets(target, table) != expected:
         raise StepError(MigrationReason.DATABASE_REFUSED, f"The rows of {table} still differ after they were copied")

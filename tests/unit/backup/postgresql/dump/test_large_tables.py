@@ -6,17 +6,18 @@ import pytest
 
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
+from tests.unit.backup.postgresql.dumped_tables import dumped_table
 
 
 @pytest.mark.parametrize(
     ("table", "plain"),
     [
-        (DumpedTable("public", "t", ("a",), unlogged=False), True),
-        (DumpedTable("public", "t", (), unlogged=False), False),
-        (DumpedTable("public", "t", ("a",), unlogged=False, money=True), False),
-        (DumpedTable("public", "t", ("a",), unlogged=False, moves_within="public.root"), False),
-        (DumpedTable("public", "t\n\\! id", ("a",), unlogged=False), False),
-        (DumpedTable("public", "t", ("a\r",), unlogged=False), False),
+        (dumped_table("public", "t", ("a",)), True),
+        (dumped_table("public", "t", ()), False),
+        (dumped_table("public", "t", ("a",), money=True), False),
+        (dumped_table("public", "t", ("a",), moves_within="public.root"), False),
+        (dumped_table("public", "t\n\\! id", ("a",)), False),
+        (dumped_table("public", "t", ("a\r",)), False),
     ],
 )
 def test_what_is_left_to_pg_dump(table: DumpedTable, *, plain: bool) -> None:
@@ -24,5 +25,5 @@ def test_what_is_left_to_pg_dump(table: DumpedTable, *, plain: bool) -> None:
 
 
 def test_names_are_quoted() -> None:
-    one = large_tables.LargeTable(DumpedTable('a"b', "C d", ("x",), unlogged=False), ("x", "Y"))
+    one = large_tables.LargeTable(dumped_table('a"b', "C d", ("x",)), ("x", "Y"))
     assert one.head == '"a""b"."C d" ("x", "Y")'

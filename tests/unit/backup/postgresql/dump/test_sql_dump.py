@@ -6,12 +6,12 @@ import pytest
 
 from matriarch.backup.postgresql.dump import sql_dump
 from matriarch.backup.postgresql.dump.large_tables import LargeTable
-from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
 from matriarch.common.errors import Refused, Unavailable
+from tests.unit.backup.postgresql.dumped_tables import dumped_table
 
 
 def apart(schema: str, name: str) -> LargeTable:
-    return LargeTable(DumpedTable(schema, name, ("i",), unlogged=False), ("i",))
+    return LargeTable(dumped_table(schema, name, ("i",)), ("i",))
 
 
 def test_one_writes_all_where_no_table_is_apart() -> None:

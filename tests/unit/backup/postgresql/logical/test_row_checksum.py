@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 
 from matriarch.backup.postgresql.dump.copy_text import BackgroundCopyText, CopyText, Rows
 from matriarch.backup.postgresql.dump.database import table_from_stream
-from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
 from matriarch.backup.postgresql.logical.native import LONG, NATIVE, load
 from matriarch.backup.postgresql.logical.row_checksum import BLOCK, RowChecksum, plain
+from tests.unit.backup.postgresql.dumped_tables import dumped_table
 
 LINE = st.one_of(
     st.binary(max_size=40),
@@ -167,7 +167,7 @@ def test_a_table_that_comes_twice_is_not_believed() -> None:
     assert set(found.tables.values()) == {None}
 
 
-FOUND = DumpedTable("s", "t", ("a", "b"), unlogged=False)
+FOUND = dumped_table("s", "t", ("a", "b"))
 STREAMED = Rows(("b", "a"), 5, "0" * 32)
 
 
@@ -176,8 +176,8 @@ def test_the_server_hashes_what_the_stream_leaves_in_doubt() -> None:
     assert taken is not None
     assert (taken.columns, taken.rows, taken.hash) == (("b", "a"), 5, "0" * 32)
     assert table_from_stream(FOUND, None) is None
-    assert table_from_stream(DumpedTable("s", "t", ("a",), unlogged=False), STREAMED) is None
-    assert table_from_stream(DumpedTable("s", "t", ("a", "b"), unlogged=False, money=True), STREAMED) is None
+    assert table_from_stream(dumped_table("s", "t", ("a",)), STREAMED) is None
+    assert table_from_stream(dumped_table("s", "t", ("a", "b"), money=True), STREAMED) is None
 
 
 def test_beside_the_stream_in_a_thread() -> None:
