@@ -15,6 +15,7 @@ from dataclasses import fields
 
 import kopf
 
+from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Unavailable
 from matriarch.common.x509 import relax_x509_checks
 from matriarch.controller.env import Env
@@ -60,14 +61,14 @@ async def _missing_at_first(feed: EventHandlers, env: Env) -> frozenset[str]:
     A kind that is missing unnoticed would never be watched. If the API server stays unavailable, the process restarts,
     because its Lease expires or does not appear on the watch (`health.py`).
     """
-    pause = 0.1
+    pauses = backoffs(0.1, _POLL_INTERVAL)
     while True:
+        pause = next(pauses)
         try:
             return await _missing(feed, env)
         except (ApiError, Unavailable) as e:
             log.warning("cannot discover the installed CRDs: %s; retrying in %.1f s", e, pause)
         await asyncio.sleep(pause)
-        pause = min(pause * 2, _POLL_INTERVAL)
 
 
 async def _are_still_missing(missing: frozenset[str], feed: EventHandlers, env: Env) -> bool:

@@ -7,6 +7,7 @@ before its deadline, which is a day or a week.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -95,8 +96,12 @@ class JobDependency:
     """The CamelCase reason for `problem`. The default is `Invalid` followed by the kind, as in `InvalidSecret`."""
 
 
-def check_dependency(need: JobDependency) -> Verdict | None:
-    """Return a verdict if an object that the Job would mount is missing or invalid, otherwise None."""
+def check_dependencies(needs: Iterable[JobDependency]) -> Verdict | None:
+    """Return a verdict on the first object that the Job would mount and that is missing or invalid, otherwise None."""
+    return next(filter(None, map(_check_dependency, needs)), None)
+
+
+def _check_dependency(need: JobDependency) -> Verdict | None:
     if need.found is None:
         return Verdict(
             Readiness.WORKING,
@@ -174,13 +179,8 @@ def time_without_pod(job: JobFacts, active_at: datetime | None, now: datetime) -
     return job.pending if job.podless is None else now - max(job.podless, active_at or job.podless)
 
 
-def start_timed_out(job: JobFacts, active_at: datetime | None, now: datetime, *, physical: bool) -> bool:
-    """Return whether a backup's Job has waited too long for its Pod to start."""
-    return time_without_pod(job, active_at, now) > _patience(job, physical=physical)
-
-
-def _patience(job: JobFacts, *, physical: bool) -> timedelta:
-    """Return how long the Pod may stay pending.
+def start_limit(job: JobFacts, *, physical: bool) -> timedelta:
+    """Return how long the Pod of a backup may stay pending.
 
     A logical backup always gets the longer limit. It needs only the store's volume, and a suitable node may still
     appear.
@@ -199,7 +199,7 @@ def _is_bound(waiting: str) -> bool:
 
 
 def _waited(job: JobFacts, *, physical: bool) -> str:
-    return f"{_patience(job, physical=physical).total_seconds() / 60:g} minutes"
+    return f"{start_limit(job, physical=physical).total_seconds() / 60:g} minutes"
 
 
 def retry_message(job: JobFacts, *, physical: bool) -> str:

@@ -1,7 +1,6 @@
 """Wait for the Job or the Backup that carries out one step of an operation. Pure.
 
-Migrations, major upgrades, maintenance, writer repairs and restores share these functions. Each caller decides what a
-state means for its own data.
+Every feature that runs a Job uses these functions. Each caller decides what a state means for its own data.
 """
 
 from __future__ import annotations
@@ -11,7 +10,17 @@ from datetime import datetime, timedelta
 from enum import Enum, auto
 
 from matriarch.decide.backup.outcome import BackupOutcome
-from matriarch.decide.jobs import BEGINS_WITHIN, JobFacts, JobState, Phase, Result, time_without_pod, why_failed
+from matriarch.decide.jobs import (
+    BEGINS_WITHIN,
+    JobFacts,
+    JobState,
+    Phase,
+    Result,
+    out_of_memory_message,
+    time_without_pod,
+    why_failed,
+)
+from matriarch.decide.verdict import Readiness, Verdict
 
 
 class WaitState(Enum):
@@ -57,6 +66,14 @@ def await_job(
     if job.state is JobState.SUCCEEDED and not needs_result:
         return Awaited(WaitState.SUCCEEDED)
     return Awaited(WaitState.FAILED, *why_failed(job, result, what))
+
+
+def delay_verdict(job: JobFacts, result: Result | None, what: str) -> Verdict | None:
+    """Return why a running Job is behind, if its Pod does not start or an attempt has failed."""
+    if job.waiting:
+        return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
+    cause = out_of_memory_message(what) if job.out_of_memory else result and (result.message or result.reason)
+    return Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {cause}") if cause else None
 
 
 def await_backup(backup: BackupOutcome | None) -> Awaited:

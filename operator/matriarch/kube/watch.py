@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, Protocol
 
+from matriarch.common.backoff import backoff
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import ApiError, Gone, from_answer
 
@@ -139,7 +140,7 @@ async def follow_objects(
 
 
 def _pause(failures: int) -> float:
-    return min(_LAST_RETRY, _FIRST_RETRY * 2.0 ** min(failures - 1, 10)) * random.uniform(0.5, 1.0)  # noqa: S311
+    return backoff(failures, _FIRST_RETRY, _LAST_RETRY) * random.uniform(0.5, 1.0)  # noqa: S311
 
 
 def selectors(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 
+from matriarch.common.backoff import backoff
 from matriarch.topology.engine import Journal, Problem
 
 FIRST_RETRY_SECONDS = 120.0
@@ -20,7 +21,7 @@ async def give_up(journal: Journal, reason: str, message: str, *, inputs: str = 
     `inputs` describes what a user would change to remove the cause, such as the schema's version and the members.
     """
     previous = journal.data.get("stall")
-    delay = min(previous["delay"] * 2, LONGEST_RETRY_SECONDS) if previous else FIRST_RETRY_SECONDS
+    delay = backoff(2, previous["delay"], LONGEST_RETRY_SECONDS) if previous else FIRST_RETRY_SECONDS
     journal.data["stall"] = {"reason": reason, "message": message, "inputs": inputs, "at": time.time(), "delay": delay}
     await journal.end()
 

@@ -24,7 +24,7 @@ from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
 from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
 from matriarch.decide.backup.auto_archive import store as goes_to
-from matriarch.decide.jobs import check_dependency
+from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -177,7 +177,7 @@ async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: E
     if wal is None:
         return False
     needs = await backup_store.needs(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
-    return all(check_dependency(need) is None for need in needs) and await _is_read_here(cluster, defaults, wal, env)
+    return check_dependencies(needs) is None and await _is_read_here(cluster, defaults, wal, env)
 
 
 async def _is_read_here(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults, env: Env) -> bool:

@@ -15,7 +15,7 @@ from matriarch.api.backup.stores import AzureStore, BackupStore, EncryptionKeyRe
 from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.jobs import JobDependency, check_dependency
+from matriarch.decide.jobs import JobDependency, check_dependencies
 from matriarch.kube.client import Kube, Object
 from matriarch.repository import spec as repository_spec
 from matriarch.repository.crypto.keys import Kek, PublicKey
@@ -243,8 +243,8 @@ async def missing_prerequisite(kube: Kube, namespace: str, place: StoreLocation,
 
     The Pod's own status only reports that its container is being created.
     """
-    found = (check_dependency(need) for need in await needs(kube, namespace, place, deleting=deleting))
-    return next((verdict.message for verdict in found if verdict is not None), "")
+    missing = check_dependencies(await needs(kube, namespace, place, deleting=deleting))
+    return missing.message if missing else ""
 
 
 def key_id(secret: Object | None, entry: str) -> str | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Literal
 
 from matriarch.controller.backup import store
@@ -16,9 +16,10 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.jobs.template import image, job_template
-from matriarch.decide.jobs import check_dependency, why_failed
+from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.restore.predecessor import SearchResult
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.waits import WaitState, await_job
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -107,13 +108,12 @@ async def _run_job(
     status = await read_job(env, context.namespace, name, cluster.metadata.uid, context.now)
     if status.job is not None:
         await clean_up(env, status)
-        return _outcome(name, status), status.active
+        return _outcome(name, status, context.now), status.active
     key = place.key.name if place.key else None
     if key == generated_secret_name(context.name) and await env.kube.get("Secret", context.namespace, key) is None:
         place = replace(place, key=None)  # it is generated only once the store has proved to be empty
-    for need in await store.needs(env.kube, context.namespace, place):
-        if (missing := check_dependency(need)) is not None:
-            return replace(missing, standing=Readiness.WORKING), False
+    if missing := check_dependencies(await store.needs(env.kube, context.namespace, place)):
+        return missing, False
     requested = cluster.spec.bootstrap.from_folder if cluster.spec.bootstrap and action != "list" else None
     task = PredecessorTask(action=action, requested=requested, database=defaults.database, key_secret=key)
     try:
@@ -122,17 +122,19 @@ async def _run_job(
         await create_job(env, replace(template, image=image(env, None)))
     except REFUSALS as error:
         return Verdict(Readiness.STALLED, "JobRefused", f"Job {name} was refused: {error}"), False
-    return _outcome(name, status), True
+    return _outcome(name, status, context.now), True
 
 
-def _outcome(name: str, status: JobStatus) -> SearchResult | Verdict:
-    job, report = status.job, status.report
-    if report is not None and report.ok and report.predecessor is not None:
-        return report.predecessor
-    if job is not None and (report is not None or not status.active):
-        return Verdict(Readiness.STALLED, *why_failed(job, status.result, "search"))
-    waiting = job.waiting if job is not None else ""
-    return Verdict(Readiness.WORKING, "SearchingStore", waiting or f"Job {name} is searching for earlier backups.")
+def _outcome(name: str, status: JobStatus, now: datetime) -> SearchResult | Verdict:
+    report, job = (
+        status.report,
+        await_job(status.job, status.result, "search", now, start_within=None, needs_result=True),
+    )
+    if report is not None:  # a failed attempt is shown at once, although Kubernetes may retry it
+        return report.predecessor or Verdict(Readiness.STALLED, report.reason, report.message)
+    if job.state is WaitState.FAILED:
+        return Verdict(Readiness.STALLED, job.reason, job.message)
+    return Verdict(Readiness.WORKING, "SearchingStore", job.message or f"Job {name} is searching for earlier backups.")
 
 
 async def _jobs(env: Env, context: BackupContext, action: Action) -> list[Object]:

@@ -28,7 +28,7 @@ from matriarch.controller.schedule.drill_status import drill_status, latest
 from matriarch.decide.backup.outcome import can_attempt_restore
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
-from matriarch.decide.jobs import check_dependency
+from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.restore.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -146,9 +146,8 @@ async def _blocked(env: Env, schedule: BackupSchedule, context: BackupContext, b
     if place is None:
         message = f"Backup {backup['metadata']['name']} does not record which store holds it."
         return Verdict(Readiness.STALLED, "UnknownStore", message)
-    for need in await store.needs(env.kube, context.namespace, place):
-        if (verdict := check_dependency(need)) is not None:
-            return verdict
+    if missing := check_dependencies(await store.needs(env.kube, context.namespace, place)):
+        return missing
     try:
         schedule_drill_job.drill_templates(env, schedule, context, backup, place, "", backup)
     except Refused as error:

@@ -11,7 +11,7 @@ from matriarch.common.jsonclass import encode
 from matriarch.controller.backup import store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
-from matriarch.decide.jobs import check_dependency
+from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.sqlite.litestream import ShippingFacts, ShippingState
 from matriarch.decide.sqlite.report import Report
 from matriarch.decide.verdict import Readiness, Verdict
@@ -54,7 +54,7 @@ async def gather_shipping(
     needs = await store.needs(env.kube, b.namespace, place)
     claim = store.desired_claim(place, b.namespace, labels(b.name, "store"))
     unmet = [need for need in needs if claim is None or need.kind != claim["kind"]]
-    obstacle = next(filter(None, map(check_dependency, unmet)), None)
+    obstacle = check_dependencies(unmet)
     if awaits_restore:  # Litestream would add its tables to the file that the Restore expects to be empty
         obstacle = Verdict(Readiness.WORKING, "Restoring", "Shipping starts when the Restore has finished.")
     spec = ShippingSpec(

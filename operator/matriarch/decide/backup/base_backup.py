@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.common.backoff import backoff
+
 MAX_ATTEMPTS = 10
 FIRST_DELAY = timedelta(minutes=1)
 """The delay after a failure doubles with each attempt, so the last one starts after about eight hours."""
@@ -31,4 +33,4 @@ def next_attempt(attempts: Sequence[Attempt], now: datetime) -> int | None:
         return 1
     if last.failed_at is None or not 0 < last.number < MAX_ATTEMPTS:
         return None
-    return last.number + 1 if now - last.failed_at >= FIRST_DELAY * 2 ** (last.number - 1) else None
+    return last.number + 1 if now - last.failed_at >= backoff(last.number, FIRST_DELAY, timedelta.max) else None

@@ -15,18 +15,16 @@ from matriarch.decide.jobs import (
     REQUEUE_DELAY,
     JobDependency,
     JobFacts,
-    JobState,
     Phase,
     Result,
-    check_dependency,
+    check_dependencies,
     give_up_message,
-    out_of_memory_message,
     retry_message,
-    start_timed_out,
-    why_failed,
+    start_limit,
 )
 from matriarch.decide.operations.holder import HIBERNATION, RESTORE, Operation, waiting_for
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
 START_WITHIN = timedelta(hours=1)
 """How long a Backup waits for a missing prerequisite before it fails.
@@ -143,8 +141,10 @@ def _running(facts: BackupFacts) -> BackupPlan:
         return BackupPlan(
             phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
         )
-    active = job if job is not None and job.state is JobState.ACTIVE else None
-    idle = active is not None and start_timed_out(active, facts.heard, facts.now, physical=facts.physical)
+    limit = start_limit(job, physical=facts.physical) if job is not None else None
+    awaited = await_job(job, facts.result, "backup", facts.now, start_within=limit, active_at=facts.heard)
+    idle = awaited.state is WaitState.NOT_STARTED
+    active = job if idle or awaited.state is WaitState.RUNNING else None
     if active is not None and facts.cluster is None and (idle or facts.result is not None):
         # The ServiceAccount was deleted with the cluster, so no further Pod can be created and the Job would wait for
         # its deadline.
@@ -153,10 +153,11 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if active is not None and idle:
         return _never_began(facts, active)
     if active is not None:
-        verdict = _at_work(active, facts.result)
+        running = Verdict(Readiness.WORKING, "Running", f"Job {active.name} is running; see status.progress.")
+        verdict = delay_verdict(active, facts.result, "backup") or running
         return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=REQUEUE_DELAY)
-    if job is not None and job.state is JobState.FAILED:
-        return _failed(facts, *why_failed(job, facts.result, "backup"))
+    if awaited.state is WaitState.FAILED:
+        return _failed(facts, awaited.reason, awaited.message)
     # The Job disappeared, or succeeded but its result is lost. Running the same task again returns the result or
     # finishes the work.
     if made < MAX_JOBS:
@@ -232,9 +233,8 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
         )
     if cluster.refusal is not None:
         return cluster.refusal
-    for need in facts.needs:
-        if (verdict := check_dependency(need)) is not None:
-            return verdict
+    if (verdict := check_dependencies(facts.needs)) is not None:
+        return verdict
     if facts.holder is not None:
         return queue_verdict(facts.holder, facts.now - facts.created)
     if cluster.ready_instances == 0:
@@ -253,20 +253,6 @@ def queue_verdict(holder: Operation, waited: timedelta) -> Verdict:
         return waiting_for(holder, reason or "Queued")
     message = f"Gave up after waiting {QUEUE_WITHIN // timedelta(hours=1)} hours for {holder}. Create a new Backup."
     return Verdict(Readiness.STALLED, reason or "NeverStarted", message)
-
-
-def _at_work(job: JobFacts, result: Result | None) -> Verdict:
-    if job.waiting:
-        return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
-    if job.out_of_memory:
-        return Verdict(
-            Readiness.WORKING, "Retrying", f"Retrying after a failed attempt. {out_of_memory_message('backup')}"
-        )
-    if result is not None:
-        return Verdict(
-            Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {result.message or result.reason}"
-        )
-    return Verdict(Readiness.WORKING, "Running", f"Job {job.name} is running; see status.progress.")
 
 
 def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:

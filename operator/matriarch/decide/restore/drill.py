@@ -15,8 +15,9 @@ from datetime import datetime, timedelta
 from typing import Literal
 
 from matriarch.decide.cron import CLOCK_SLACK, CronFacts, CronPlan, plan_cron
-from matriarch.decide.jobs import JobFacts, JobState, Result
+from matriarch.decide.jobs import JobFacts, Result
 from matriarch.decide.verdict import Verdict
+from matriarch.decide.waits import WaitState, await_job
 
 MADE_WITHIN = timedelta(hours=1)
 """How long the API server may reject the Job before the drill fails."""
@@ -198,9 +199,10 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
                 "The API server did not accept the drill's Job within an hour: see the schedule's Events.",
             )
         return None
-    if job.state is JobState.ACTIVE:
+    awaited = await_job(job, result, "drill", facts.now, start_within=None)
+    if awaited.state is WaitState.RUNNING:
         return None
-    if job.state is JobState.SUCCEEDED:
+    if awaited.state is WaitState.SUCCEEDED:
         if result is not None and result.ok:
             return True, "Passed", result.message
         return False, "NoResult", f"Job {job.name} succeeded but left no result."
@@ -210,9 +212,7 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
     if job.out_of_memory:
         advice = "more memory than its limit: set a larger spec.drill.resources.limits.memory"
         return False, "OutOfMemory", f"Job {job.name} was killed because it needed {advice}."
-    if result is not None and not result.ok:
-        return False, result.reason, result.message
-    return False, "JobFailed", f"Job {job.name} failed ({job.reason}) and left no result: see its Pods' Events."
+    return False, awaited.reason if result is not None and not result.ok else "JobFailed", awaited.message
 
 
 def _restorable(

@@ -22,7 +22,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from matriarch.decide.backup.plan import START_WITHIN
-from matriarch.decide.jobs import Phase, check_dependency
+from matriarch.decide.jobs import Phase, check_dependencies
 from matriarch.decide.operations.holder import (
     BACKUP,
     HIBERNATION,
@@ -173,9 +173,8 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
             "A logical restore replaces databases only after a safety backup. Nothing was changed; create a "
             "new Restore without inPlace.skipSafetyBackup.",
         )
-    for need in facts.needs:
-        if (verdict := check_dependency(need)) is not None:
-            return verdict
+    if (verdict := check_dependencies(facts.needs)) is not None:
+        return verdict
     if facts.mode.is_live and facts.target is not None and not facts.target.ready:
         return wait("ClusterNotReady", f"Waiting for DatabaseCluster {facts.target_name} to accept writes.")
     if facts.mode.in_place:

@@ -9,7 +9,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.jobs import MAX_JOBS, REQUEUE_DELAY, Phase
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState, Workload
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.decide.waits import WaitState, await_job
+from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
 READY_WITHIN = timedelta(minutes=30)
 """How long a cluster may take to become ready."""
@@ -78,11 +78,7 @@ def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, rep
         return failed(facts, step, awaited.reason, f"{awaited.message} {outcome}".rstrip())
     if work.suspended:
         return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
-    if job.waiting:
-        working = Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
-    elif work.result is not None:
-        text = work.result.message or work.result.reason
-        working = Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {text}")
+    working = delay_verdict(job, work.result, what) or working
     return in_progress(facts, step, working, jobs_made=work.made, job_noted=True)
 
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import aiohttp
 
+from matriarch.common.backoff import backoff
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.online_import.stages import DELETED, ImportFacts, ImportStep, next_step
 from matriarch.decide.verdict import Readiness, Verdict
@@ -43,7 +44,7 @@ class RunningStep:
 @dataclass(frozen=True, slots=True)
 class FailedAttempt:
     verdict: Verdict
-    backoff: float
+    count: int
     retry_at: float
 
 
@@ -190,8 +191,9 @@ class Worker:
             self._report.handled_retry = request.retry
         elif request == self._request:
             last = self._failures.get(step) if step != "recover" else None  # Both sides may be closed.
-            backoff = min(2 * last.backoff, LONGEST_BACKOFF) if last else FIRST_BACKOFF
-            self._failures[step] = FailedAttempt(verdict, backoff, time.monotonic() + backoff)
+            count = last.count + 1 if last else 1
+            retry_at = time.monotonic() + backoff(count, FIRST_BACKOFF, LONGEST_BACKOFF)
+            self._failures[step] = FailedAttempt(verdict, count, retry_at)
 
     def _update(self, fields: dict[str, Any]) -> None:
         self._report.status = {key: value for key, value in (self._report.status | fields).items() if value is not None}

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
+from matriarch.common.backoff import backoffs
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Unavailable
 
@@ -27,15 +28,14 @@ def with_retries(
     `settled` errors are raised unchanged. `explain` converts all others: Unavailable is retried for up to `limit`
     seconds, and the rest are raised immediately. `stop` interrupts the wait.
     """
-    began, pause = time.monotonic(), _FIRST
+    began, pauses = time.monotonic(), backoffs(_FIRST, _LONGEST)
     while True:
         try:
             return once()
         except settled:
             raise
         except Exception as error:
-            explained = explain(error)
+            explained, pause = explain(error), next(pauses)
             if not isinstance(explained, Unavailable) or time.monotonic() - began + pause > limit:
                 raise explained from error
         stop.sleep(pause)
-        pause = min(pause * 2, _LONGEST)

@@ -21,6 +21,7 @@ from typing import Literal, TypeVar
 
 from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
+from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
@@ -73,16 +74,15 @@ class Fetcher:
         name = parse(text)
         if name is None:
             return FetchResult("no", f"{text} is not a valid WAL archive file name")
-        end, pause = time.monotonic() + self._patience, 0.5
+        end, pauses = time.monotonic() + self._patience, backoffs(0.5, 10.0)
         while True:
             try:
                 found = await self._get(name)
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
-                if time.monotonic() + pause > end:
+                if time.monotonic() + (pause := next(pauses)) > end:
                     return FetchResult("no", str(error))
                 await asyncio.sleep(pause)
-                pause = min(2 * pause, 10.0)
                 continue
             except (Refused, Corrupt) as error:
                 log.error("%s: %s", name, error)

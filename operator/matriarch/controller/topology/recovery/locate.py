@@ -18,9 +18,10 @@ from matriarch.controller.jobs.template import image, job_template
 from matriarch.controller.restore.source import SOURCE_MEMBER, archive_elsewhere
 from matriarch.controller.topology.backups import child_name, owner_reference
 from matriarch.decide.backup.plan import START_WITHIN
-from matriarch.decide.jobs import check_dependency, why_failed
+from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.waits import WaitState, await_job
 from matriarch.jobs.locate_spec import Located, LocateTask, unpack
 from matriarch.kube.client import Object
 from matriarch.repository.spec import ClusterIdentity
@@ -108,16 +109,16 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
     await clean_up(env, status)
     if status.report is not None and status.report.located is not None:
         return status.report.located
-    if status.job is not None and not status.active:
-        return Verdict(Readiness.STALLED, *why_failed(status.job, status.result, "search"))
+    job = await_job(status.job, status.result, "search", env.now(), start_within=None, needs_result=True)
+    if job.state in (WaitState.FAILED, WaitState.SUCCEEDED):
+        return Verdict(Readiness.STALLED, job.reason, job.message)
     is_late = env.now() - creation_time(restore) > START_WITHIN
     standing = Readiness.STALLED if is_late else Readiness.WORKING
-    if status.job is not None and status.job.waiting:
-        return Verdict(standing, "SearchingStore", status.job.waiting)
-    if status.job is None:
-        for need in await store.needs(env.kube, namespace, place):
-            if (missing := check_dependency(need)) is not None:
-                return replace(missing, standing=standing)
+    if job.message:
+        return Verdict(standing, "SearchingStore", job.message)
+    if job.state is WaitState.ABSENT:
+        if missing := check_dependencies(await store.needs(env.kube, namespace, place)):
+            return replace(missing, standing=standing)
         context = await gather(namespace, source.live or target, env)
         parent = ClusterIdentity(namespace=source.namespace, name=source.parent, uid="")
         template = job_template(env, context, place, task, name=name, owner=restore, source=parent)
