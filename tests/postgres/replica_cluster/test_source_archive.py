@@ -296,6 +296,7 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
     for row in (2, 3):
         await far.writes(row)
     await eventually(lambda: len([n for n in far.stored() if n >= lost]) >= 2, "they are stored", within=60)
+    (far.home.member.paths.pgdata / "pg_wal" / lost).unlink(missing_ok=True)  # or the source would upload it again
     for entry in far.store.list("wal"):
         if lost in entry.key:
             far.store.delete(entry.key)

@@ -48,7 +48,15 @@ def preserve_wal(pg_wal: Path, folder: Path) -> frozenset[str]:
             os.link(pg_wal / name, folder / name)
     except OSError as e:
         log.warning("cannot preserve WAL segments for the rewind: %s", e)
-    return frozenset(name for name in _segments(pg_wal) if (pg_wal / STATUS / f"{name}.ready").exists())
+    return frozenset(name for name in _segments(pg_wal) if _awaits_archiving(pg_wal, name))
+
+
+def _awaits_archiving(pg_wal: Path, name: str) -> bool:
+    """A crash during a segment switch leaves a segment without any mark. A recycled file has none either."""
+    if (pg_wal / STATUS / f"{name}.ready").exists():
+        return True
+    start = segment_start(name)
+    return not (pg_wal / STATUS / f"{name}.done").exists() and wal_files.page_address(pg_wal / name, start) == start
 
 
 def restore_preserved_wal(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:

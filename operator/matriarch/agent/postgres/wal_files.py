@@ -99,7 +99,7 @@ def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
     pages = (last,) if lsn % SEGMENT_SIZE else (last, last - last % SEGMENT_SIZE)
     for page in pages:
         for timeline in timelines:
-            if _page_address(pg_wal / segment_name(timeline, page), page) == page - page % PAGE_SIZE:
+            if page_address(pg_wal / segment_name(timeline, page), page) == page - page % PAGE_SIZE:
                 return canonical(WalPosition(timeline, lsn), read_history(pg_wal, timeline))
     msg = f"no local WAL segment contains the end position {format_lsn(lsn)}"
     raise Unavailable(msg)
@@ -129,7 +129,7 @@ def segments_around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
 
     def file(start: int) -> Path | None:
         found = (pg_wal / name for t in timelines if (name := segment_name(t, start)) in names)
-        return next((f for f in found if _page_address(f, start) == start), None)
+        return next((f for f in found if page_address(f, start) == start), None)
 
     row: list[Path] = []
     start = here - SEGMENT_SIZE
@@ -224,7 +224,7 @@ def remove_histories(pg_wal: Path, numbers: tuple[int, ...]) -> tuple[int, ...]:
     return numbers
 
 
-def _page_address(file: Path, lsn: int) -> int | None:
+def page_address(file: Path, lsn: int) -> int | None:
     offset = lsn % SEGMENT_SIZE
     try:
         with file.open("rb") as segment:

@@ -20,9 +20,10 @@ from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.ticks import sleep_aligned
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.replica_cluster import token as tokens
-from matriarch.postgres.lsn import segment_name
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.spec import (
     AzureStore,
     ClusterIdentity,
@@ -45,6 +46,7 @@ RESTART_DELAY = 3.0
 It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
 that both may share.
 """
+SEGMENT_AGE = 45.0  # seconds, as `archive_timeout`
 WARNED_AFTER = 300.0  # seconds
 LAST_WORDS = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
 _LINE = 1 << 16
@@ -59,6 +61,8 @@ class ArchiverProcess:
         self._running_settings: ArchiveSettings | None = None
         self._reloaded_pid: int | None = None
         self._stored_last = ""  # the token of the demotion whose last segment has been archived
+        self._segment, self._segment_since = 0, 0.0  # the current segment's number, and when it was first seen
+        self._is_inherited = False  # whether it began before this member was promoted
 
     async def run(self) -> None:
         """Keep the archiver running and poll its status, until cancelled."""
@@ -91,6 +95,7 @@ class ArchiverProcess:
                     log.debug("cannot get the archiver's status: %s", error)
             if settings is not None:
                 self._wake_checkpointer()
+                await self._finish_inherited_segment()
             await sleep_aligned(pause)
 
     def _warn(self) -> None:
@@ -115,6 +120,28 @@ class ArchiverProcess:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
             self._reloaded_pid = pid
+
+    def _flushed(self) -> WalPosition | None:
+        status = self._instance.postgres.status
+        return status.position if status is not None and self._instance.server_role in ("primary", "standby") else None
+
+    async def _finish_inherited_segment(self) -> None:
+        """Switch segments when the previous primary would have done so.
+
+        A promotion restarts `archive_timeout`, so a series of failovers would keep one segment out of the archive.
+        """
+        instance, flushed, now = self._instance, self._flushed(), time.monotonic()
+        if flushed is None:
+            return
+        if (number := flushed.lsn // SEGMENT_SIZE) != self._segment:
+            self._segment, self._segment_since, self._is_inherited = number, now, False
+        if instance.server_role == "standby":
+            self._is_inherited = True
+        elif self._is_inherited and now - self._segment_since > SEGMENT_AGE and instance.gate.state == "open":
+            with contextlib.suppress(MatriarchError):
+                if not instance.volume.space.writes_stopped:
+                    await instance.server.quorum.end_segment()
+                self._is_inherited = False
 
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
@@ -161,10 +188,11 @@ class ArchiverProcess:
             log.debug("the last segment is not archived yet: %s", response)
 
     async def _exchange_status(self) -> dict[str, Any]:
-        """Send this member's role to the archiver, and return the archiver's status."""
-        status = json.loads(
-            await send_command(self._socket, f"status {'leads' if self._instance.is_holder else 'follows'}")
-        )
+        """Send this member's role and WAL position to the archiver, and return the archiver's status."""
+        command = f"status {'leads' if self._instance.is_holder else 'follows'}"
+        if (flushed := self._flushed()) is not None:
+            command += f" {flushed.timeline} {flushed.lsn}"
+        status = json.loads(await send_command(self._socket, command))
         if not isinstance(status, dict):
             raise TypeError("the archiver's status is not a JSON object")
         return status

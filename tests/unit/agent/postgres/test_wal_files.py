@@ -9,6 +9,7 @@ import pytest
 from matriarch.agent.postgres import clone, wal_files
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
 from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_history
+from tests.unit.support.archive_world import DataFolder, wal
 
 
 def _write(folder: Path, timeline: int) -> None:
@@ -90,6 +91,13 @@ def test_what_waits_for_the_archive_outlives_a_rewind(tmp_path: Path) -> None:
     assert clone.restore_preserved_wal(tmp_path, kept, waiting) == tuple(names[1:3])
     assert {m.name for m in status.iterdir()} == {f"{n}.ready" for n in names[1:5]}
     assert (pg_wal / names[1]).read_text() == names[1]
+
+
+def test_a_rewind_preserves_an_unmarked_segment_but_no_recycled_file(tmp_path: Path) -> None:
+    data = DataFolder(tmp_path / "data")
+    for number in (2, 3):
+        (data.wal / segment_name(1, number * SEGMENT_SIZE)).write_bytes(wal(1, 2))
+    assert clone.preserve_wal(data.wal, tmp_path / "kept") == {segment_name(1, 2 * SEGMENT_SIZE)}
 
 
 def test_a_new_copy_knows_nothing_of_the_archive(tmp_path: Path) -> None:

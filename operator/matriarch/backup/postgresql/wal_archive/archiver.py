@@ -2,7 +2,7 @@
 
 The archiver keeps no essential state. `archive_status` shows what must be archived, and the store shows what has been.
 After a kill at any point, the next process resumes from those two. A file that was uploaded but not acknowledged is
-found in the store with the same content.
+found in the store with the same content. `gap_filler.py` covers the segments that `archive_status` omits.
 
 The primary uploads. A replica keeps its copy of each segment until the primary has uploaded it, and uploads whatever is
 missing once it is promoted (PostgreSQL runs with archive_mode = always). Otherwise a failover would silently lose the
@@ -25,6 +25,7 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
 from matriarch.backup.postgresql.wal_archive import plan
+from matriarch.backup.postgresql.wal_archive.gap_filler import fill_gaps
 from matriarch.backup.postgresql.wal_archive.names import WalName, parse
 from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.backup.postgresql.wal_archive.point_records import name_of
@@ -36,16 +37,17 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.common.jsonclass import decode
 from matriarch.jobs.locate_spec import PointRecord, unpack
 from matriarch.postgres.lsn import format_lsn
-from matriarch.postgres.timeline import history_file
+from matriarch.postgres.timeline import WalPosition, history_file
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-STORES_ITSELF = 120.0  # Seconds that a replica waits for the primary before it uploads a file itself.
+STORES_ITSELF = 40.0  # Seconds that a replica waits for the primary before it uploads a file itself.
 # Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
 NEVER_COMES = 300.0
 CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
+COMPARE_EVERY = 30.0  # Seconds between comparisons of pg_wal with the store.
 LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
@@ -99,6 +101,9 @@ class Archiver:
         self._folder, self._open_repository = folder, open_repository
         self._parallel, self._patience = parallel, patience
         self.leads = leads
+        self.flushed: WalPosition | None = None  # None while PostgreSQL is not running.
+        self._followed_until = time.time()
+        self._complete_until: float | None = None
         self._repository: WalRepository | None = None
         self._next_claim = 0.0
         self._state = _State()
@@ -106,7 +111,6 @@ class Archiver:
         self._changed = asyncio.Condition()
         self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="archive")
         self._system = 0
-        self._told: dict[str, object] = {}
         self._count = self._bytes = 0
         self._last: WalName | None = None
         self._last_at: float | None = None
@@ -115,6 +119,23 @@ class Archiver:
 
     async def run(self) -> None:
         """Archive WAL until cancelled."""
+        await asyncio.gather(self._archive_ready_files(), self._fill_gaps())
+
+    async def _fill_gaps(self) -> None:
+        """Compare pg_wal with the store regularly, and at once on a new timeline."""
+        due, timeline = 0.0, 0
+        while True:
+            await asyncio.sleep(LOOK_EVERY)
+            flushed, repository = self.flushed, self._repository
+            if flushed is None or repository is None or (time.monotonic() < due and flushed.timeline == timeline):
+                continue
+            due, timeline = time.monotonic() + COMPARE_EVERY, flushed.timeline
+            try:
+                await asyncio.to_thread(fill_gaps, self._folder, repository, flushed)
+            except (MatriarchError, OSError, ValueError) as error:
+                log.warning("cannot check the archive for missing segments: %s", error)
+
+    async def _archive_ready_files(self) -> None:
         while True:
             self._wake.clear()
             try:
@@ -155,7 +176,15 @@ class Archiver:
                         await self._changed.wait()
             except TimeoutError:
                 pass
+        # PostgreSQL asks in order, and a primary writes to a segment for the last time before it flushes the next one.
+        if name.kind == "segment" and self.leads and (written := known.changed_ns / 1e9) > self._followed_until:
+            self._complete_until = max(written, self._complete_until or 0.0)
         return ArchiveResponse("ok")
+
+    def set_role(self, *, leads: bool, flushed: WalPosition | None) -> None:
+        if not self.leads:
+            self._followed_until, self._complete_until = time.time(), None
+        self.leads, self.flushed = leads, flushed
 
     async def store_last(self, text: str, lsn: int) -> ArchiveResponse:
         """Store the final segment of a demoted cluster as a partial segment, up to the shutdown record at `lsn`.
@@ -208,6 +237,7 @@ class Archiver:
             last_name=last.text if last is not None else "",
             last_lsn=format_lsn(last.end) if last is not None and last.holds_wal else "",
             last_at=self._last_at,
+            complete_until=self._complete_until,
             pending=len(open_files),
             oldest_pending=max(0.0, now - min(open_files.values(), default=now)),
             error=self._error,

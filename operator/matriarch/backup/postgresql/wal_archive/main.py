@@ -2,7 +2,7 @@
 
 It is a separate process and not a thread of the agent, for two reasons. Compression and boto3 hold the GIL for longer
 than a failover can afford. And when memory runs out, the kernel should kill this process instead of the agent or
-PostgreSQL. It runs at low priority for the same reason. Killing it at any time loses nothing.
+PostgreSQL. Killing it at any time loses nothing.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
 
-_NICE = 19  # Lower priority than the agent and the heartbeat, on a level with PostgreSQL's processes.
+_NICE = 5  # Below the agent and the heartbeat, but above PostgreSQL, whose many busy backends would starve it.
 _OOM_SCORE = 900  # Out of 1000, so that the OOM killer picks this process first, unless it kills the container.
 _PARENT_EVERY = 1.0  # Seconds between checks that the parent is still alive.
 _DATA_EVERY = 1.0  # Seconds between checks of the data directory's system identifier.

@@ -11,11 +11,12 @@ when PostgreSQL asks for it. There are four rules:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
 from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.postgres.timeline import Switch, WalPosition
 
 FIRST_PAUSE = 0.5
 LONGEST_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
@@ -76,6 +77,15 @@ def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
     asked = {n.timeline for n in seen.ready if n.kind == "history"}
     later = {n.timeline for n in seen.ready if n.kind != "history" and n.timeline > 1 and n.text not in seen.stored}
     return tuple(sorted(later - asked - set(seen.histories)))
+
+
+def finished_segments(present: Iterable[WalName], flushed: WalPosition, history: Sequence[Switch]) -> list[WalName]:
+    """Return the segments that end by `flushed` and that a recovery along its `history` reads, oldest first."""
+
+    def timeline_of(name: WalName) -> int:
+        return next((switch.parent for switch in history if name.end <= switch.lsn), flushed.timeline)
+
+    return sorted((n for n in present if n.end <= flushed.lsn and n.timeline == timeline_of(n)), key=str)
 
 
 def _waits(seen: ArchiverState, history: int | None, name: WalName) -> bool:

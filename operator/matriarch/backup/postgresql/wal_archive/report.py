@@ -28,6 +28,7 @@ class ArchiverReport:
     last_name: str = ""  # The newest stored segment.
     last_lsn: str = ""  # The end of that segment.
     last_at: float | None = None
+    complete_until: float | None = None  # On the primary: no commit before this time is in a later segment.
     pending: int = 0  # Files that are ready for archiving and not stored yet.
     oldest_pending: float = 0.0  # How long the oldest of them has waited.
     error: str = ""  # The error of the latest failed attempt, until an attempt succeeds.

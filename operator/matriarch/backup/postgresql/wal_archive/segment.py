@@ -23,6 +23,9 @@ _HEADER = struct.Struct("=HHIQI4xQII")
 _LONG = 0x0002
 _SHORT_HEADER = 24  # Bytes of XLogPageHeaderData.
 _LEAST_RECORD = 24  # Bytes of XLogRecord.
+_PAGE = struct.Struct("=4xIQ")  # timeline, address
+_RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
+_SWITCH = (_LEAST_RECORD, 0x40, 0)  # XLOG_SWITCH
 
 
 def check(name: WalName, data: bytes | bytearray, system: int) -> None:
@@ -51,6 +54,23 @@ def zero_after_record(name: WalName, data: bytes | bytearray, lsn: int) -> bytes
     if not _LEAST_RECORD <= length <= PAGE_SIZE or end > SEGMENT_SIZE:
         raise _bad(name, f"no shutdown record begins at {format_lsn(lsn)}")
     return bytes(data[:end]).ljust(SEGMENT_SIZE, b"\0")
+
+
+def finished_length(name: WalName, data: bytes | bytearray) -> int | None:
+    """Return the size of the pages in use, or None unless the segment is full or ends with a switch record."""
+    first_timeline, _ = _PAGE.unpack_from(data)
+    for last in range(SEGMENT_SIZE - PAGE_SIZE, -1, -PAGE_SIZE):
+        timeline, address = _PAGE.unpack_from(data, last)
+        if address == name.start + last and timeline >= first_timeline:
+            break
+    else:
+        return None
+    if (length := last + PAGE_SIZE) == SEGMENT_SIZE:
+        return length
+    # The last record may begin on the previous page. Records are aligned to 8 bytes.
+    records = bytes(data[max(0, last - _LEAST_RECORD) : last]) + data[last + _SHORT_HEADER : length]
+    start = -(-len(records.rstrip(b"\0")) // 8) * 8 - _LEAST_RECORD
+    return length if start >= 0 and _RECORD.unpack_from(records, start) == _SWITCH else None
 
 
 def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:

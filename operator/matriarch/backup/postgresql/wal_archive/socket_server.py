@@ -9,6 +9,7 @@ Each request and each reply is one line:
                                     The cluster has shut down for good, with its last record at <lsn>.
     record <packed JSON>            ok | no <message>
     status leads|follows            An ArchiverReport as JSON. The argument sets this member's role.
+    status <role> <timeline> <lsn>  The same, with the position up to which the running server has flushed WAL.
     status                          The same, without changing the role.
     trail                           A FollowerReport as JSON, from a follower of another site's archive.
     trail open|closed               The same. `closed` stops the delivery of WAL.
@@ -29,6 +30,7 @@ from matriarch.backup.postgresql.wal_archive.archiver import Archiver
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
 from matriarch.common.jsonclass import encode
+from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
 
@@ -71,9 +73,10 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str
             if found.reason:
                 return f"no {name}: {found.text} ({found.reason})"
             return f"ok {name} {found.text}" if found.word == "ok" else f"{found.word} {found.text}"
-        case ["status", *role] if archiver is not None:
-            if role:
-                archiver.leads = role == ["leads"]
+        case ["status", *words] if archiver is not None:
+            if words:
+                flushed = WalPosition(int(words[1]), int(words[2])) if len(words) == 3 else None
+                archiver.set_role(leads=words[0] == "leads", flushed=flushed)
             return json.dumps(encode(archiver.report()))
         case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
             if word:

@@ -14,11 +14,13 @@ from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.names import WalName, parse
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
+from matriarch.backup.postgresql.wal_archive.segment import finished_length
 from matriarch.common.errors import Corrupt, Unavailable
-from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file, history_number, parse_history
 
 _READY = ".ready"
+_EMPTY_PAGE = bytes(PAGE_SIZE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +88,10 @@ class WalDirectory:
             pass
         return found
 
+    def segments(self) -> set[WalName]:
+        """Return all files that are named like a segment, including those that were recycled for future WAL."""
+        return {name for path in self._wal.iterdir() if (name := parse(path.name)) and name.kind == "segment"}
+
     def identify(self, name: WalName) -> FileId | None:
         try:
             found = (self._wal / name.text).stat()
@@ -96,17 +102,19 @@ class WalDirectory:
     def read(self, name: WalName) -> bytes | bytearray:
         """Return a file's content. Raises Unavailable if the file is gone.
 
-        A segment's buffer is valid only until the same thread reads the next segment.
+        A segment's buffer is valid only until the same thread reads the next segment. The padding after a switch
+        record is returned as zeros. If a crash interrupted the switch, each instance has other recycled bytes there,
+        and the copies would look like a split brain.
         """
         try:
             with (self._wal / name.text).open("rb", buffering=0) as file:
                 if os.fstat(file.fileno()).st_size != SEGMENT_SIZE:
                     return file.readall()
-                return self._segment(file)
+                return self._segment(name, file)
         except FileNotFoundError:
             raise Unavailable(f"{name} is not in pg_wal", reason=ArchiveReason.FILE_GONE) from None
 
-    def _segment(self, file: FileIO) -> bytes | bytearray:
+    def _segment(self, name: WalName, file: FileIO) -> bytes | bytearray:
         """Read a segment into the thread's reusable buffer. 4096 fresh pages would cost as much as the read."""
         buffer: bytearray | None = getattr(self._buffers, "segment", None)
         if buffer is None:
@@ -114,15 +122,20 @@ class WalDirectory:
         view, done = memoryview(buffer), 0
         while done < SEGMENT_SIZE and (count := file.readinto(view[done:])):
             done += count
-        return buffer if done == SEGMENT_SIZE else bytes(view[:done])
+        if done != SEGMENT_SIZE:
+            return bytes(view[:done])
+        if name.kind == "segment" and (length := finished_length(name, buffer)):
+            for at in range(length, SEGMENT_SIZE, PAGE_SIZE):
+                view[at : at + PAGE_SIZE] = _EMPTY_PAGE
+        return buffer
 
     def has_history(self, timeline: int) -> bool:
         """Return whether a real history file exists. The agent also writes tombstones, which name no parent."""
-        return bool(self._line(timeline))
+        return bool(self.history(timeline))
 
     def is_tombstone(self, name: WalName) -> bool:
         """Return whether the file is a tombstone history. A replica marks those as ready, like real ones."""
-        return name.kind == "history" and self._line(name.timeline) == ()
+        return name.kind == "history" and self.history(name.timeline) == ()
 
     def goes_on_in(self, name: WalName) -> tuple[WalName, int] | None:
         """If the timeline ended inside this segment, return the segment that supersedes it and the switch LSN.
@@ -134,7 +147,7 @@ class WalDirectory:
         """
         newest = max((n for n in self._histories() if n > name.timeline and self.has_history(n)), default=0)
         found, left_at = None, 0
-        for switch in self._line(newest) or ():
+        for switch in self.history(newest) or ():
             parent = found.timeline if found is not None else name.timeline
             if switch.parent == parent and name.start < switch.lsn < name.end:
                 found, left_at = WalName(segment_name(switch.timeline, name.start), "segment"), left_at or switch.lsn
@@ -144,7 +157,7 @@ class WalDirectory:
         with os.scandir(self._wal) as entries:
             return [n for entry in entries if (n := history_number(entry.name)) is not None]
 
-    def _line(self, timeline: int) -> tuple[Switch, ...] | None:
+    def history(self, timeline: int) -> tuple[Switch, ...] | None:
         """Return the timeline's history, or None if its file is missing or invalid."""
         try:
             return parse_history(timeline, (self._wal / history_file(timeline)).read_text())

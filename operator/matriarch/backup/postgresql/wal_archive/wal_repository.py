@@ -9,7 +9,8 @@ from __future__ import annotations
 import hmac
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from itertools import takewhile
 from typing import Literal
 
 from matriarch.backup.postgresql.wal_archive import objects, segment
@@ -18,7 +19,9 @@ from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalN
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason as StoreReason
+from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import ownership
+from matriarch.repository.catalog import read_catalog
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store, read_head
@@ -44,6 +47,7 @@ class WalRepository:
         self._store, self._keys = store, keyring
         self._system, self._cluster, self._level = system, cluster, level
         self._before_put, self._after_get = before_put, after_get
+        self._backup_starts: dict[str, int | None] = {}  # by backup ID; None for a logical backup
 
     @property
     def address(self) -> str:
@@ -141,11 +145,34 @@ class WalRepository:
 
     def goes_on_after(self, segment: WalName) -> bool:
         """Return whether the archive has a later segment on the same timeline."""
-        for entry in self._store.list(f"wal/{segment.text[:8]}", after=f"wal/{segment.text[:8]}/{segment.text}~"):
+        return any(self._segments(f"wal/{segment.text[:8]}", after=f"wal/{segment.text[:8]}/{segment.text}~"))
+
+    def missing(self, segments: Sequence[WalName]) -> list[WalName]:
+        """Return those of the sorted `segments` that are not stored. This usually takes one request."""
+        if not segments:
+            return []
+        listed = self._segments("wal", after=f"wal/{segments[0].text[:8]}/{segments[0]}")
+        stored = set(takewhile(lambda name: name.text <= segments[-1].text, listed))
+        return [name for name in segments if name not in stored]
+
+    def retained_from(self) -> int | None:
+        """Return the LSN from which expiry keeps WAL: the start of the oldest segment or physical backup, if any."""
+        listed: set[str] = set()
+
+        def is_new(backup_id: str) -> bool:
+            listed.add(backup_id)
+            return backup_id not in self._backup_starts
+
+        for body in (manifest.body for manifest in read_catalog(self._store, is_new).manifests):
+            self._backup_starts[body.id] = parse_lsn(body.physical.start_lsn) if body.physical else None
+        oldest = next((name.start for name in self._segments("wal")), None)
+        return min(filter(None, (oldest, *map(self._backup_starts.get, listed))), default=None)
+
+    def _segments(self, folder: str, after: str = "") -> Iterator[WalName]:
+        for entry in self._store.list(folder, after=after):
             name = parse(entry.key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
             if name is not None and name.kind == "segment":
-                return True
-        return False
+                yield name
 
     def has(self, name: WalName) -> bool:
         return self._store.size(name.key(encrypted=self._keys.encrypts)) is not None

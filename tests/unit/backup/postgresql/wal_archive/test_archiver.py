@@ -21,6 +21,7 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.crypto.keys import Kek
 from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStore, named, vault, wal
 
@@ -387,3 +388,16 @@ def test_a_segment_that_is_mostly_empty_is_given_whole(
     there = Path(found.text)
     assert there.read_bytes() == data
     assert there.stat().st_blocks * 512 >= SEGMENT_SIZE
+
+
+async def test_the_archive_is_complete_until_the_primary_last_wrote_to_a_stored_segment(tmp_path: Path) -> None:
+    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    async with running(data, store, leads=False) as archiver, asyncio.timeout(20):
+        received = data.finish(1, 1)
+        archiver.set_role(leads=True, flushed=WalPosition(1, received.end))
+        await push(archiver, data, received)
+        assert archiver.report().complete_until is None, "a replica may receive WAL long after its commits"
+        await asyncio.sleep(0.02)  # file times are coarse
+        own = data.finish(1, 2)
+        await push(archiver, data, own)
+    assert archiver.report().complete_until == (data.wal / own.text).stat().st_mtime_ns / 1e9
