@@ -363,8 +363,13 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
         world, "Backup", "base", phase="Complete", backupName=FILE, id="abcdef2345", store=store,
         finishedAt="2026-03-01T02:00:09Z",
     )  # fmt: skip
-    archive = {"store": "offsite", "lastStoredAt": "2026-03-03T05:00:09Z"}
-    await set_status(world, "DatabaseCluster", "orders", walArchive=archive)
+    window = {
+        "store": "offsite",
+        "place": "s3://backups",
+        "since": "2026-03-01T02:00:09Z",
+        "until": "2026-03-03T05:00:09Z",
+    }
+    await set_status(world, "DatabaseCluster", "orders", walArchive={"store": "offsite"}, recoveryWindow=window)
     await open_orders(tab, world, "backups")
     await expect(tab.page.locator(".stats")).to_contain_text("2 d 3 h")
     await tab.button("Restore to a copy").click()

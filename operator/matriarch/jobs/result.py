@@ -23,6 +23,7 @@ from matriarch.jobs.spec import Exit
 from matriarch.repository.spec import KnownManifest
 
 TERMINATION_LOG = "/dev/termination-log"
+MAX_DEFECTS = 12
 RESULT_LIMIT = 4096  # bytes of a termination message that the kubelet keeps
 UNKNOWN_TASK = "list"
 """`Result.task` when the payload could not be read. Controllers of 0.3.0 expect this value."""
@@ -138,6 +139,16 @@ class GapResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class BaseResult:
+    """The end of a good physical backup."""
+
+    id: str
+    finished: str
+    timeline: int
+    lsn: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class WalResult:
     """The findings of a WAL archive check, and the expiry step that it took."""
 
@@ -156,6 +167,10 @@ class WalResult:
     gaps: tuple[GapResult, ...] | None = field(default=None, metadata=LEFT_OUT)
     """The newest gaps, oldest first. None if they were not checked, as in an older image, or cannot be determined."""
     unsure: str | None = field(default=None, metadata=LEFT_OUT)  # why the gaps cannot be determined
+    windows: tuple[tuple[str, str], ...] = field(default=(), metadata=LEFT_OUT)  # the newest recoverable periods
+    bases: tuple[BaseResult, ...] | None = field(default=None, metadata=LEFT_OUT)  # None from an older image
+    oldest_backup: str | None = field(default=None, metadata=LEFT_OUT)  # when the oldest physical backup ended
+    oldest_schedule: str | None = field(default=None, metadata=LEFT_OUT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,6 +182,8 @@ class MaintenanceResult:
     other_keys: dict[str, int] = field(default_factory=dict)
     """The number of backups that need each key that the Job lacks, by key id. See `manifest_reader.count_missing_keys`.
     """
+    defects: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)
+    """The kind of defect of the newest MAX_DEFECTS backups that cannot be restored, by ID. None from an older image."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

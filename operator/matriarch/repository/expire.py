@@ -14,10 +14,11 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.retention import BackupFact, RetentionPlan, RetentionPolicy, plan_expiry, plan_retention
-from matriarch.repository import catalog, failed_checks, integrity, lineage, manifest_reader, names, ownership, sharing
+from matriarch.repository import catalog, integrity, lineage, names, ownership, sharing
 from matriarch.repository.catalog import BrokenManifest, Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import DefectKind, inspect_backups
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import ClusterIdentity, Retention
 from matriarch.repository.stores.base import Store
@@ -37,32 +38,19 @@ class Expired:
 
 
 def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
-    """Collect the retention facts of each backup.
-
-    A backup is good if its data is present in full, no page failed its checksum, no key shows it to be forged, and
-    all backups it depends on are good.
-    """
-    keys = tuple(keys)
+    """Collect the retention facts of each backup. `plan_retention` weighs a failed check apart from other defects."""
     parents = lineage.parents(known)
-    vouched = {m.body.id: manifest_reader.is_authentic(store, m, keys) for m in known.manifests}
-    own = {
-        m.body.id: not m.body.suspect and vouched[m.body.id] is not False and catalog.is_complete(store, m)
-        for m in known.manifests
-    }
-    good = restorable_backups(own, parents)
-    opened = restorable_backups({backup: outcome is True for backup, outcome in vouched.items()}, parents)
-    failed = {*rules.unrestorable, *failed_checks.read_failures(store, known)}
-    passing = restorable_backups({backup: backup not in failed for backup in own}, parents)
+    passing = restorable_backups({backup: backup not in rules.unrestorable for backup in parents}, parents)
     facts = []
-    for manifest in known.manifests:
-        body = manifest.body
+    for backup in inspect_backups(store, known, keys):
+        body = backup.manifest.body
         facts.append(
             BackupFact(
                 id=body.id,
                 finished=names.parse_timestamp(body.finished),
-                good=body.id in good,
-                failed=body.id not in passing,
-                opened=body.id in opened,
+                good=backup.is_good_except(DefectKind.FAILED_CHECK),
+                failed=backup.has(DefectKind.FAILED_CHECK) or body.id not in passing,
+                opened=backup.opens,
                 tables=body.tables if body.physical is None else None,
                 schedule=body.schedule,
                 verified=body.id in rules.verified,

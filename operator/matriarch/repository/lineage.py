@@ -10,12 +10,11 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Container, Iterable, Iterator
-from itertools import pairwise
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.chain import chain_of, children_first
-from matriarch.repository import catalog, failed_checks, manifest_reader
+from matriarch.decide.backup.chain import children_first
+from matriarch.repository import catalog, manifest_reader
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
@@ -71,59 +70,6 @@ def links(
 
 def _lineage(body: Body) -> Lineage | None:
     return body.physical.lineage if body.physical is not None else None
-
-
-class ChainInspector:
-    """Checks backups and their chains without reading their data, and caches the results."""
-
-    def __init__(self, store: Store, known: Catalog, keys: Iterable[Kek]) -> None:
-        self._store, self._keys = store, tuple(keys)
-        self._by_id = {m.body.id: m for m in known.manifests}
-        self._parents = parents(known)
-        self._faults: dict[tuple[str, bool], str | None] = {}
-
-    def fault(self, backup: str, *, strict: bool = False) -> str | None:
-        """Return why the backup cannot be restored, as a clause for a message, or None if no fault is visible.
-
-        `strict` also reports why it cannot be a parent: its key is unavailable, or it is being deleted.
-        """
-        chain = chain_of(backup, self._parents)
-        if isinstance(chain, str):
-            return f"it builds on {chain}, which is gone"
-        if (own := self._own(backup, strict)) is not None:
-            return own
-        for child, link in pairwise(chain):
-            if (fault := self._own(link, strict)) is not None:
-                return f"it builds on {link}: {fault}"
-            own_lineage = _lineage(self._by_id[child].body)
-            if own_lineage is None or own_lineage.parent_sha256 != self._by_id[link].sha256:
-                return f"it builds on {link}, which is not the one that it was made on"
-        return None
-
-    def _own(self, backup: str, strict: bool) -> str | None:
-        if (backup, strict) not in self._faults:
-            self._faults[backup, strict] = self._look(self._by_id[backup], strict)
-        return self._faults[backup, strict]
-
-    def _look(self, manifest: Manifest, strict: bool) -> str | None:
-        if manifest.body.suspect:
-            return "pages were bad when it was made"
-        if not catalog.is_complete(self._store, manifest):
-            return "its data is not there in full size"
-        if (failure := failed_checks.read_failure(self._store, manifest)) is not None:
-            return f"it {failure}"
-        try:
-            manifest_reader.open_manifest(self._store, manifest, self._keys)
-        except Refused as error:
-            if error.reason not in manifest_reader.KEY_REASONS:
-                raise
-            if strict:  # without the key, there is no evidence of a fault
-                return "no key here opens it"
-        except Corrupt:
-            return "its manifest is not authentic"
-        if strict and is_being_deleted(self._store, manifest):
-            return "it is being deleted"
-        return None
 
 
 def is_being_deleted(store: Store, manifest: Manifest) -> bool:

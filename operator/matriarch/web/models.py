@@ -44,6 +44,7 @@ class Backup(TypedDict):
     encrypted: bool | None
     verified: Annotated[bool, "Whether a restore or drill has restored this backup. Reported only in lists."]
     suspect: Annotated[bool, "Whether pages failed their checksums. A suspect backup is not restored."]
+    defect: Annotated[str | None, "Why a complete backup does not count as good."]
     store: str | None
     expires: Annotated[Time | None, "When retention will delete the backup, if scheduled. Reported only in lists."]
     progress: Progress | None

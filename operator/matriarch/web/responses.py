@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote
 
-from matriarch.decide.backup.outcome import is_unrestorable
+from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
 from matriarch.kube.client import Object
 from matriarch.repository import records
 from matriarch.web import models
@@ -68,6 +68,7 @@ def backup(
         "encrypted": status.get("encrypted"),
         "verified": status.get("id") in proven and not is_unrestorable(obj),
         "suspect": _condition(obj, "Suspect").get("status") == "True",
+        "defect": defect.message if (defect := backup_defect(obj)) else None,
         "store": (status.get("store") or {}).get("name") or obj["spec"].get("store"),
         "expires": (expiring or {}).get(file or ""),
         "progress": _progress(status),

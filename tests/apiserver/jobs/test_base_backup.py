@@ -127,3 +127,42 @@ async def test_a_bootstrapped_cluster_whose_first_backup_is_gone_gets_another(wo
     await set_status(world, "DatabaseCluster", "orders", bootstrap={"phase": "Restored"})
     (backup,), health = await reconcile(world)
     assert (backup["spec"]["method"], health) == ("physical", ("False", "DataReplaced"))
+
+
+async def report_archiving(world: World) -> Object:
+    """Report that the primary archives to the place in the spec, and return `status.backup.bases`."""
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+    bases = cluster["status"]["backup"]["bases"]
+    await set_status(world, "DatabaseCluster", "orders", walArchive={"store": bases["store"], "place": bases["place"]})
+    return bases
+
+
+@pytest.mark.parametrize("cause", [pytest.param("bucket", marks=pytest.mark.core), "gap"])
+async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspended(world: World, cause: str) -> None:
+    await create_cluster(world, backup=ARCHIVE)
+    await physical(world, "old", 2)
+    await reconcile(world)
+    bases = await report_archiving(world)
+    assert await reconcile(world) == ([], ("True", "BackedUpByHand"))
+
+    if cause == "bucket":
+        stores = [{**S3, "s3": {**S3["s3"], "bucket": "another"}}]
+        await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"backup": {"stores": stores}}})
+        assert await reconcile(world) == ([], ("False", "NoBaseBackup")), "the primary still uses the old bucket"
+        await report_archiving(world)
+    else:
+        gap = {"after": bases["backups"][-1]["finishedAt"], "lacking": "000000010000000000000007 is missing."}
+        await set_status(world, "DatabaseCluster", "orders", recoveryGap=gap)
+    schedule = {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical", "suspend": True}
+    await world.make("BackupSchedule", "yearly", schedule)
+    assert await reconcile(world) == ([], ("False", "NoBaseBackup"))
+
+    await world.kube.patch("BackupSchedule", world.namespace, "yearly", {"spec": {"suspend": False}})
+    (backup,), health = await reconcile(world)
+    assert (backup["metadata"]["labels"][SCHEDULE_LABEL], health) == ("yearly", ("False", "NoBaseBackup"))
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+    old = await world.kube.get("Backup", world.namespace, "old")
+    done = {"store": cluster["spec"]["backup"]["stores"][0], "folder": old["status"]["folder"], "id": "new2345abc"}
+    await set_status(world, "Backup", backup["metadata"]["name"], phase="Complete", finishedAt=timestamp(1), **done)
+    backups, health = await reconcile(world)
+    assert (len(backups), health) == (1, ("True", "BackedUp"))

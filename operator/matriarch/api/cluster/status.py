@@ -129,6 +129,49 @@ class WalGap(Model):
     """The missing files."""
 
 
+class Period(Model):
+    """A period to which the cluster can be recovered."""
+
+    since: Time
+    until: Time
+
+
+class RecoveryWindow(Period):
+    """The newest period for point-in-time recovery. Every write acknowledged before `until` can be restored."""
+
+    store: StoreName
+    place: str
+    """The archive's address."""
+
+
+class RecoveryGap(Model):
+    """Set while the primary finds that no base backup leads to the newest archived WAL."""
+
+    after: Time
+    """End of the newest base backup."""
+    lacking: str
+
+
+class BaseBackup(Model):
+    """The end of a good physical backup."""
+
+    id: str
+    finished_at: Time
+    timeline: Int64
+    lsn: str
+
+
+BaseBackups = Annotated[list[BaseBackup], Field(max_length=4, json_schema_extra=LIST_ATOMIC)]
+
+
+class ArchiveBases(Model):
+    """The oldest and the newest base backups of the current WAL archive."""
+
+    store: StoreName
+    place: str
+    backups: BaseBackups | None = None
+
+
 class WalExpiryStatus(Model):
     """Result of the last WAL expiry run."""
 
@@ -152,6 +195,14 @@ class WalExpiryStatus(Model):
     """The newest gaps that follow a retained physical backup, oldest first; unset if unknown."""
     gaps_unknown: str | None = None
     """Why the gaps are unknown."""
+    checked_at: Time | None = None
+    windows: Annotated[list[Period], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None
+    """The newest recoverable periods at `checkedAt`, by the upload times of their WAL."""
+    bases: BaseBackups | None = None
+    """The oldest and the newest good physical backups that no gap follows."""
+    oldest_backup_at: Time | None = None
+    """End of the oldest physical backup, which retains all later WAL."""
+    oldest_backup_schedule: str | None = None
 
 
 class KeyNeeded(Model):
@@ -222,6 +273,7 @@ class ClusterBackupStatus(Model):
     stores: Annotated[list[StoreStatus], Field(max_length=8, json_schema_extra=list_map("name"))] | None = None
     """Observed state of each store."""
     archive: ArchiveBegun | None = None
+    bases: ArchiveBases | None = None
 
 
 class WalArchiveStatus(Model):
@@ -229,6 +281,8 @@ class WalArchiveStatus(Model):
 
     store: StoreName | None = None
     """The store that holds the archive."""
+    place: str | None = None
+    """The address to which the primary has archived."""
     last_segment: Annotated[str, Field(max_length=64)] | None = None
     """The newest segment archived since the archiver started."""
     last_lsn: Annotated[str, Field(max_length=32)] | None = None
@@ -365,6 +419,8 @@ class DatabaseClusterStatus(Status):
     comparison: ComparisonStatus | None = None
     backup: ClusterBackupStatus | None = None
     wal_archive: WalArchiveStatus | None = None
+    recovery_window: RecoveryWindow | None = None
+    recovery_gap: RecoveryGap | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None
     """The WAL archive's current key, then earlier keys that older WAL still needs."""
     restore_points: RestorePointsStatus | None = None

@@ -23,6 +23,7 @@ from matriarch.repository import catalog, failed_checks, lineage, manifest_reade
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek, key_for_slot
+from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.pipeline import check_stored
 from matriarch.repository.stores.base import Store
@@ -81,8 +82,7 @@ def find_damaged_survivors(
     The catalog shows only sizes, so without this a deletion could leave nothing but backups with changed bytes.
     """
     known, damaged = catalog.read_catalog(store), list[str]()
-    failed = failed_checks.read_failures(store, known)
-    survivors = [m for m in known.manifests if m.body.id not in {*to_delete, *failed} and not m.body.suspect]
+    survivors = [b.manifest for b in inspect_backups(store, known, keys) if b.is_good and b.id not in to_delete]
     for manifest in sorted(survivors, key=lambda m: m.body.physical is None and not m.body.tables):  # empty ones last
         if lineage.parent_of(manifest.body) is not None:
             continue

@@ -20,6 +20,8 @@ from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, 
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
+from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.backup.recoverable import recovery_windows
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Kube, Object
@@ -182,6 +184,7 @@ def render_status(obj: Object, now: datetime) -> str:
             parts.append(each["message"])
         lines.append("   ".join(parts))
     lines.append("backup      " + _backup_line(obj, now))
+    lines += [f"recovery    {since} to {until}" for since, until in recovery_windows(state)]
     lines += _recovery_lines(obj, now) if members(obj) else []
     if is_true(obj, "ImportHealthy"):
         lines.append(f"import      {condition(obj, 'ImportHealthy')['message']}")
@@ -255,7 +258,7 @@ def render_backups(found: list[Object]) -> str:
     rows = [
         (
             b["metadata"]["name"],
-            b.get("status", {}).get("phase") or "Pending",
+            str(defect.reason) if (defect := backup_defect(b)) else b.get("status", {}).get("phase") or "Pending",
             ago(b.get("status", {}).get("finishedAt") or "-"),
             size(b["status"]["storedBytes"]) if b.get("status", {}).get("storedBytes") else "-",
             b.get("status", {}).get("backupName") or "-",

@@ -9,6 +9,7 @@ from matriarch.cli.terminal import note
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
@@ -38,7 +39,7 @@ def latest_for_target(cluster: str, namespace: str | None, target: Target, *, in
 
 
 def _choose(cluster: str, backups: list[Object], cluster_status: Record, target: Target) -> str:
-    archive = (cluster_status.get("walArchive") or {}).get("store")
+    archive = archive_store(cluster_status)
     physical = [
         PhysicalBackup(
             name=backup["metadata"]["name"],

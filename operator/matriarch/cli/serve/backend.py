@@ -101,10 +101,10 @@ class LocalBackend:
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
         self._check(selection)
-        manifests = (await self._contents()).manifests
+        inspected = (await self._contents()).backups
         restores = self._operations.of_kind("Restore")
         verified = {each.manifest.body.id for each in restores if each.manifest and each.state == "Complete"}
-        stored = [responses.stored_backup(self.name, each, verified=each.body.id in verified) for each in manifests]
+        stored = [responses.stored_backup(self.name, each, verified=each.id in verified) for each in inspected]
         unstored = [
             responses.backup(self.name, each) for each in self._operations.of_kind("Backup") if not each.manifest
         ]
@@ -117,7 +117,7 @@ class LocalBackend:
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._check(selection)
-        policy, times = self._settings.backups, sorted(map(responses.finished, (await self._contents()).manifests))
+        policy, times = self._settings.backups, sorted(map(responses.finished, (await self._contents()).good))
         schedules: list[models.Schedule] = []
         if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
             schedules.append({
@@ -138,10 +138,12 @@ class LocalBackend:
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         self._check(Selection(namespace))
         if (operation := self._operations.find("Backup", name)) is not None:
-            return responses.backup(self.name, operation)
-        for manifest in (await self._contents()).manifests:
-            if responses.backup_name(manifest) == name:
-                return responses.stored_backup(self.name, manifest)
+            contents = await self.repository.contents.get(STORE_PATIENCE) if operation.completed else StoreContents()
+            problems = (b.problem for b in contents.backups if b.defects and responses.backup_name(b.manifest) == name)
+            return {**responses.backup(self.name, operation), "defect": next(problems, None)}
+        for stored in (await self._contents()).backups:
+            if responses.backup_name(stored.manifest) == name:
+                return responses.stored_backup(self.name, stored)
         raise Refused(f"There is no backup {name[:80]}.", reason="NotFound")
 
     async def restore(self, namespace: str | None, name: str) -> models.Restore:

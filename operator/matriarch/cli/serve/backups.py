@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.cli.serve.cache import SharedRead
 from matriarch.cli.serve.database import Database, Transfer, refuse_options
 from matriarch.cli.serve.operations import Operation, Operations
@@ -17,6 +19,7 @@ from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import catalog, expire, names
+from matriarch.repository.inventory import StoredBackup, inspect_backups
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.factory import open_store
@@ -25,14 +28,23 @@ SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
 STORE_OUTAGE = 3.0  # seconds for which a request retries an unavailable store
 STORE_MAX_AGE = 2.0  # seconds
+INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
 
 
 @dataclass(frozen=True, slots=True)
 class StoreContents:
-    manifests: tuple[Manifest, ...] = ()
+    backups: tuple[StoredBackup, ...] = ()
     """Newest first."""
     problem: str | None = None
     readable: bool = True
+
+    @property
+    def manifests(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups]
+
+    @property
+    def good(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups if backup.is_good]
 
 
 class Backups:
@@ -44,6 +56,9 @@ class Backups:
         self._stop = StopFlag()
         self.store = open_store(settings.store, self._stop, outage=STORE_OUTAGE)
         self._manifests: dict[str, Manifest] = {}
+        self._inspected: dict[str, StoredBackup] = {}
+        self._inspection_key: object = None
+        self._wal_gap = ""
 
     async def close(self) -> None:
         self._stop.set()
@@ -136,8 +151,25 @@ class Backups:
             found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
             manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
             self._manifests = {each.body.id: each for each in manifests}
-            if manifests and not catalog.is_complete(self.store, manifests[0]):
-                return StoreContents(manifests, f"The data of {manifests[0].body.name} is missing or has another size.")
+            backups = self._inspect(catalog.Catalog(manifests, new.broken))
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
-        return StoreContents(manifests, str(new.broken[0].error) if new.broken else None)
+        problems = [*(b.problem for b in backups[:1]), *(str(b.error) for b in new.broken), self._wal_gap]
+        return StoreContents(backups, next(filter(None, problems), None))
+
+    def _inspect(self, known: catalog.Catalog) -> tuple[StoredBackup, ...]:
+        """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""
+        keys = self._settings.backups.keys
+        key = (time.monotonic() // INSPECTION_MAX_AGE, list(self.store.list(catalog.CHECKS)))
+        earlier = self._inspected if key == self._inspection_key else {}
+        found, ids = dict(earlier), [manifest.body.id for manifest in known.manifests]
+        for backup in inspect_backups(self.store, known, keys):
+            found[backup.id] = backup
+            if backup.is_good and found.keys() >= set(ids):
+                break
+        backups = tuple(found[backup_id] for backup_id in ids)
+        if found != earlier:
+            archive = restorable(self.store, keys, backups=backups)
+            self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
+        self._inspected, self._inspection_key = found, key
+        return backups

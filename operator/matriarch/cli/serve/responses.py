@@ -10,6 +10,7 @@ from matriarch.cli.serve.backups import SCHEDULE, StoreContents
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
 from matriarch.migrations.plan import Plan
+from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
 from matriarch.web import models
@@ -27,8 +28,8 @@ def finished(manifest: Manifest) -> models.Time:
     return timestamp(parse_timestamp(manifest.body.finished))
 
 
-def stored_backup(cluster: str, manifest: Manifest, *, verified: bool = False) -> models.Backup:
-    body = manifest.body
+def stored_backup(cluster: str, stored: StoredBackup, *, verified: bool = False) -> models.Backup:
+    manifest, body = stored.manifest, stored.manifest.body
     operation = Operation(
         "Backup",
         backup_name(manifest),
@@ -38,7 +39,7 @@ def stored_backup(cluster: str, manifest: Manifest, *, verified: bool = False) -
         started=parse_timestamp(body.started),
         completed=parse_timestamp(body.finished),
     )
-    return {**backup(cluster, operation), "verified": verified}
+    return {**backup(cluster, operation), "verified": verified and stored.is_good, "defect": stored.problem or None}
 
 
 def backup(cluster: str, operation: Operation) -> models.Backup:
@@ -60,6 +61,7 @@ def backup(cluster: str, operation: Operation) -> models.Backup:
         "encrypted": body.encryption is not None if body else None,
         "verified": False,
         "suspect": bool(body and body.suspect),
+        "defect": None,
         "store": None,
         "expires": None,
         "progress": _progress(operation),
@@ -100,16 +102,17 @@ def _progress(operation: Operation) -> models.Progress | None:
 
 
 def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
-    """Return whether the store has backups, but none since the schedule was last due."""
+    """Return whether the store has no good backup from after the schedule was last due."""
     due = policy.last_run(now)
-    return bool(contents.manifests) and due is not None and parse_timestamp(contents.manifests[0].body.finished) < due
+    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in contents.good[:1])
+    return contents.readable and not is_current
 
 
 def backup_health(
     cluster: str, contents: StoreContents, attempts: Sequence[Operation], policy: BackupPolicy, now: datetime
 ) -> models.Health:
     """Return the health response. `attempts` are this process's backups, newest first."""
-    newest = contents.manifests[0] if contents.manifests else None
+    newest = next(iter(contents.good), None)
     failure = next((attempt for attempt in attempts if attempt.state == "Failed"), None)
     healthy, reason, message = False, "BackedUp", ""
     if contents.problem is not None:

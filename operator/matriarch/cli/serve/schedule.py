@@ -14,7 +14,7 @@ POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a lapt
 
 
 async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
-    """Run until cancelled. However many runs were missed while the server was off or busy, one is made up."""
+    """Run until cancelled. An empty store gets a backup at once, and so does one that has missed any runs."""
     if policy.cron is None or policy.lacks_key:
         return
     now = datetime.now(UTC)

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.owner.limits import read_restore_limits
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
@@ -27,7 +28,8 @@ from matriarch.migrations.database import open_database
 from matriarch.migrations.plan import Plan, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Tool, read_migrations
-from matriarch.repository import catalog, failed_checks, lineage, ownership
+from matriarch.repository import catalog, ownership
+from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.stores.base import clock_warnings
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
@@ -129,7 +131,7 @@ def _history(plan: Plan) -> MigrationHistory:
 
 
 def _read_store(subject: Subject) -> BackupFacts:
-    """Find the newest backup whose objects exist and that has failed no check. This needs no key."""
+    """Find the newest good backup, and what cannot be restored. This needs no key."""
     spec = parse_store(subject.store or "", subject.endpoint)
     try:
         store = open_store(spec)
@@ -139,28 +141,22 @@ def _read_store(subject: Subject) -> BackupFacts:
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
-        chains, good = lineage.ChainInspector(store, known, ()), None
-        failures, problems = failed_checks.read_failures(store, known), list[Problem]()
-        for manifest in known.manifests:
-            body = manifest.body
-            if (failure := failures.get(body.id)) is not None:
-                problems = problems or [Problem("LastBackupUnrestorable", f"{body.name} {failure}.")]
-                continue
-            broken_chain = lineage.parent_of(body) is not None and chains.fault(body.id) is not None
-            if catalog.is_complete(store, manifest) and not body.suspect and not broken_chain:
-                good = body
-                break
-            warnings.append(f"{body.name} is incomplete, or has pages with bad checksums.")
+        found = restorable(store, (), backups=tuple(inspect_backups(store, known, ())))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
-    facts = BackupFacts(store=store.address)
+    facts, problems = BackupFacts(store=store.address), list[Problem]()
+    good = next((backup.manifest.body for backup in found.backups if backup.is_good), None)
+    if found.backups and not found.backups[0].is_good:
+        instead = f" The newest good backup is {good.name}." if good is not None else ""
+        problems.append(Problem("LastBackupUnrestorable", found.backups[0].problem + instead))
+    if known.broken and all(m.body.sequence < known.newest_sequence for m in known.manifests):
+        problems.append(Problem("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
+    if found.open_gap is not None:
+        problems.append(Problem("WalGap", found.archive_problem))
+    elif found.archive_problem:
+        warnings.append(found.archive_problem)
+    warnings += [backup.problem for backup in found.backups[1:] if not backup.is_good]
     if good is not None:
-        problems = [Problem(p.reason, f"{p.message} The newest good backup is {good.name}.") for p in problems]
-        warnings += [
-            f"{m.body.name} {failures[m.body.id]}."
-            for m in known.manifests
-            if m.body.id in failures and m.body.sequence < good.sequence
-        ]
         warnings += [f"{good.name}: {warning}" for warning in good.warnings]
         age = (datetime.now(UTC) - datetime.fromisoformat(good.finished)).total_seconds()
         facts = replace(facts, latest=good.name, latest_age=max(age, 0), needed_bytes=good.stored_size)

@@ -1,4 +1,7 @@
-"""Take a backup when a restore or a major upgrade has left the cluster's data without one, or a shard is new.
+"""Take a backup when new writes could not be restored without one.
+
+That is so when the WAL archive has no usable base backup, as in a new bucket or after a gap. It is also so, with or
+without an archive, after a restore or a major upgrade, and for a new shard.
 
 The need is derived from the cluster's Backups and Restores at every reconcile, so it survives a restart of the
 controller. `bootstrap.fromStore` and a major upgrade create their first Backup themselves, because they wait for it.
@@ -10,6 +13,7 @@ import hashlib
 from dataclasses import dataclass
 from datetime import datetime
 
+from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished
 from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL
 from matriarch.controller.backup.status import parse_time
@@ -21,11 +25,12 @@ from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
+from matriarch.repository import records
 from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL, members
 
 ATTEMPT = "matriarch.dev/base-backup"
-"""The annotation on such a Backup: `<ID of the data>-<number of the attempt>`."""
+"""The annotation on such a Backup: `<ID of the cause>-<number of the attempt>`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,29 +47,35 @@ def is_missing(context: BackupContext) -> bool:
     return (replacement := _replacement(context)) is not None and not _good_backups(context, replacement)
 
 
+def archive_problem(context: BackupContext) -> str | None:
+    """Return why the WAL archive needs a base backup, unless the user has yet to start backing up.
+
+    Manual logical backups do not count as a start: a base backup without a schedule retains WAL until it is deleted.
+    """
+    methods = {_method_of(b) for b in context.own if records.status(b).get("phase") == Phase.COMPLETE}
+    return archive_bases.why_unusable(context) if "physical" in methods or (methods and context.schedules) else None
+
+
 async def ensure(env: Env, context: BackupContext) -> bool:
     """Create the next Backup if one is due, and return whether it was created."""
-    if not _can_start(context):
+    if not can_start(context):
         return False
     parent = context.cluster.metadata.labels.get(PARENT_LABEL) if context.cluster is not None else None
-    if (replacement := await _new_shard(env, context, parent) if parent else _replacement(context)) is None:
+    replacement = await _new_shard(env, context, parent) if parent else _replacement(context)
+    if replacement is not None and _needs_backup(context, replacement):
+        method, series = replacement.method, _series(context, replacement.since)
+    elif (problem := archive_problem(context)) is not None and _may_replace_base(context):
+        method, series = "physical", _series(context, problem)
+    else:
         return False
-    data_id = _data_id(context, replacement)
-    ours = {int(n): b for b in context.backups if (n := _attempt(b).removeprefix(f"{data_id}-")).isdecimal()}
-    method = _method(context, _store(context), replacement.method)
-    good = _good_backups(context, replacement)
-    # A logical backup that succeeds in between does not end the attempts to give the WAL archive a base.
-    if (good and not ours) or any(
-        context.has_members or _method_of(b) in (method, "physical") for b in (*good, *context.open)
-    ):
+    if any(_serves(context, backup, method) for backup in context.open):
         return False
-    number = next_attempt([Attempt(number=n, failed_at=_failed_at(b)) for n, b in ours.items()], context.now)
-    if number is None:
+    if (number := next_attempt(_attempts(context, series), context.now)) is None:
         return False
-    name = f"{context.name}-base-{data_id}-{number}"
+    name = f"{context.name}-base-{series}-{number}"
     assert context.cluster_object is not None
     try:
-        await create_if_absent(env, backup_manifest(context, name, replacement.method, number=number))
+        await create_if_absent(env, backup_manifest(context, name, method, attempt=f"{series}-{number}"))
     except REFUSALS as error:
         message = f"Backup {name} was refused, so new writes cannot be restored: {error}"
         await env.recorder.record(context.cluster_object, "BackupFailed", message, kind="Warning")
@@ -73,7 +84,7 @@ async def ensure(env: Env, context: BackupContext) -> bool:
 
 
 def backup_manifest(
-    context: BackupContext, name: str, method: str, store: str | None = None, number: int = 1
+    context: BackupContext, name: str, method: str, store: str | None = None, attempt: str | None = None
 ) -> Object:
     """Return the Backup. `method` and `store` apply unless the WAL archive or a schedule calls for others.
 
@@ -84,13 +95,43 @@ def backup_manifest(
     labels = {names.BACKUP_OF_LABEL: context.name}
     if (schedule := _schedules(context, store).get(method)) is not None:
         labels[SCHEDULE_LABEL] = schedule
-    annotations = {ATTEMPT: f"{_data_id(context, _replacement(context))}-{number}"}
+    replacement = _replacement(context)
+    annotations = {ATTEMPT: attempt or f"{_series(context, replacement and replacement.since)}-1"}
     return {
         "kind": "Backup",
         "metadata": {"name": name, "namespace": context.namespace, "labels": labels, "annotations": annotations},
         # A replica may not have replayed the restored data yet.
         "spec": {"cluster": context.name, "store": store, "method": method, "target": "primary"},
     }
+
+
+def _needs_backup(context: BackupContext, replacement: _Replacement) -> bool:
+    good = _good_backups(context, replacement)
+    # A logical backup that succeeds in between does not end the attempts to take a physical one.
+    has_begun = bool(_attempts(context, _series(context, replacement.since)))
+    return not good or (has_begun and not any(_serves(context, backup, replacement.method) for backup in good))
+
+
+def _serves(context: BackupContext, backup: Object, method: str) -> bool:
+    return context.has_members or _method_of(backup) in (_method(context, _store(context), method), "physical")
+
+
+def _may_replace_base(context: BackupContext) -> bool:
+    """Respect suspended schedules, and wait for a primary that archives to the new place, or a gap would follow."""
+    assert context.cluster is not None
+    assert context.defaults is not None
+    default = context.defaults.backup_store
+    here = [s for s in context.schedules if (s["spec"].get("store") or default) == _store(context)]
+    schedules = [s for s in here if _method_of(s) == "physical"] or here or context.schedules
+    if schedules and all(schedule["spec"].get("suspend") for schedule in schedules):
+        return False
+    archive, bases = context.cluster.status.wal_archive, archive_bases.find(context)
+    return archive is not None and bases is not None and archive.place == bases["place"]
+
+
+def _attempts(context: BackupContext, series: str) -> list[Attempt]:
+    numbered = ((_attempt(backup).removeprefix(f"{series}-"), backup) for backup in context.backups)
+    return [Attempt(number=int(n), failed_at=_failed_at(backup)) for n, backup in numbered if n.isdecimal()]
 
 
 async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacement | None:
@@ -168,7 +209,7 @@ def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Obj
     ]
 
 
-def _can_start(context: BackupContext) -> bool:
+def can_start(context: BackupContext) -> bool:
     cluster = context.cluster
     if cluster is None or cluster.spec.backup is None or not cluster.spec.backup.stores:
         return False
@@ -180,7 +221,7 @@ def _can_start(context: BackupContext) -> bool:
         BootstrapPhase.BACKING_UP,
     )
     is_upgrading = status.major_upgrade is not None and status.major_upgrade.phase == Phase.RUNNING
-    is_busy = is_bootstrapping or is_upgrading or context.hibernates or context.next_restore is not None
+    is_busy = is_bootstrapping or is_upgrading or context.hibernates or context.restoring is not None
     return bool(status.ready_instances and status.system_identifier) and not is_busy
 
 
@@ -208,10 +249,10 @@ def _schedules(context: BackupContext, store: str) -> dict[str, str]:
     }
 
 
-def _data_id(context: BackupContext, replacement: _Replacement | None) -> str:
+def _series(context: BackupContext, cause: object) -> str:
+    """Return the ID that all attempts for one cause share."""
     assert context.cluster is not None
-    since = replacement.since if replacement is not None else None
-    identity = f"{context.cluster.metadata.uid}/{context.cluster.status.system_identifier}/{since}"
+    identity = f"{context.cluster.metadata.uid}/{context.cluster.status.system_identifier}/{cause}"
     return hashlib.sha256(identity.encode()).hexdigest()[:6]
 
 

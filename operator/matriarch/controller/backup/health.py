@@ -11,6 +11,7 @@ from typing import Any
 
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.controller.backup import (
+    archive_bases,
     auto_archive,
     base_backup,
     encryption_key,
@@ -96,6 +97,8 @@ async def report(env: Env, context: BackupContext) -> None:
         status["objectives"] = aims.status
     if tended.stores:
         status["backup"]["stores"] = store_keys.with_key_ids(tended.stores, keys)
+    if (bases := archive_bases.find(context)) is not None:
+        status["backup"]["bases"] = bases
     there = cluster.get("status") or {}
     METRICS.clusters[context.namespace, context.name] = {
         **backup_gauges(
@@ -123,9 +126,11 @@ async def report(env: Env, context: BackupContext) -> None:
         )
     except NotFound:
         return  # the cluster was deleted meanwhile
-    if status["backup"].get("archive") != (there.get("backup") or {}).get("archive"):
-        # Reconfigure the instances now, because the first backup waits for them to start archiving.
-        env.queue.add(Key("DatabaseCluster", context.namespace, context.name))
+    if any(status["backup"].get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases")):
+        # The first backup waits for the instances to archive, and the recovery window for its base.
+        env.enqueue("DatabaseCluster", context.namespace, context.name)
+    if tended.has_result:  # the conditions above do not reflect it yet
+        env.enqueue(OF_CLUSTER, context.namespace, context.name)
 
 
 def _healthy(context: BackupContext) -> Condition:
@@ -151,6 +156,7 @@ def _healthy(context: BackupContext) -> Condition:
             succeeded={schedule["metadata"]["name"]: _succeeded(schedule, context) for schedule in context.schedules},
             archives=_archives(context),
             replaced=base_backup.is_missing(context),
+            archive_problem=base_backup.archive_problem(context),
             running_name=context.open[0]["metadata"]["name"] if context.open else "",
         )
     )

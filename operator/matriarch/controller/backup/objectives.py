@@ -7,7 +7,8 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.api.cluster.objectives import seconds
-from matriarch.controller.backup.context import BackupContext, is_base
+from matriarch.controller.backup import archive_bases
+from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.schedule.drill_status import latest
 from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
@@ -67,13 +68,14 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
     cluster = context.cluster
     conditions = {c.type: c.status for c in cluster.status.conditions} if cluster is not None else {}
     archive = cluster.status.wal_archive if cluster is not None else None
+    bases, has_gap = archive_bases.find(context), conditions.get(wal_gaps.TYPE) == "False"
     return ObjectiveFacts(
         now=context.now,
         rpo=seconds(asked.rpo) if asked is not None and asked.rpo else None,
         rto=seconds(asked.rto) if asked is not None and asked.rto else None,
         covered_until=max((begun for b in good if (begun := _begun(b)) is not None), default=None),
-        archive=any(is_base(context, b) for b in good),
-        archive_works=conditions.get("ArchivingWal") == "True" and conditions.get(wal_gaps.TYPE) != "False",
+        archive=has_gap or (bases is not None and bool(bases["backups"]) and bases["store"] not in lost),
+        archive_works=conditions.get("ArchivingWal") == "True" and not has_gap,
         archive_waits=(archive.oldest_pending_seconds if archive is not None else None) or 0,
         drills=tuple(m for s in context.schedules if (m := _measured(s)) is not None),
         has_unrestorable=any(map(is_unrestorable, context.own)),

@@ -1,4 +1,4 @@
-"""Record on a Backup that a drill, a rehearsal or a Restore could not restore it.
+"""Record on a Backup that a drill, a rehearsal or a Restore could not restore it, or that its store shows a defect.
 
 The record is an annotation, so that it outlives the resource that found the fault, and a user can remove it. Callers
 write it before their own status: a controller that stops in between reads the same Job result again.
@@ -12,9 +12,11 @@ from collections.abc import Iterable
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.env import Env
 from matriarch.decide.backup.outcome import UNRESTORABLE, backup_chain, blames_backup, is_unrestorable
-from matriarch.jobs.result import Result
+from matriarch.jobs.result import MAX_DEFECTS, Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
+
+_FROM_STORE = "The store check found a defect"
 
 
 async def record_attempt(env: Env, namespace: str, file: str | None, report: Result | None, attempt: str) -> None:
@@ -35,6 +37,19 @@ async def record_attempt(env: Env, namespace: str, file: str | None, report: Res
             message = f"{attempt} could not restore {tried['metadata']['name']} ({report.reason}): {report.message}"
             affected = [b for b in backups if not is_unrestorable(b) and tried in backup_chain(b, backups)]
             await _annotate(env, affected, message[:1024])
+
+
+async def record_inspection(env: Env, backups: Iterable[Object], report: Result | None) -> None:
+    """Apply a maintenance Job's findings to the Backups in its store. It clears only the marks that it has set."""
+    if report is None or report.tend is None or (defects := report.tend.defects) is None:
+        return
+    is_complete = len(defects) < MAX_DEFECTS and not report.tend.lost
+    for backup in backups:
+        mark = (backup["metadata"].get("annotations") or {}).get(UNRESTORABLE)
+        if (kind := defects.get(backup["status"].get("id"))) and mark is None:
+            await _annotate(env, [backup], f"{_FROM_STORE} ({kind}). `matriarch backups --store` describes it.")
+        elif not kind and is_complete and (mark or "").startswith(_FROM_STORE):
+            await _annotate(env, [backup], None)
 
 
 async def _annotate(env: Env, backups: Iterable[Object], value: str | None) -> None:

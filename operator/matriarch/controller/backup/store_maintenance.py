@@ -18,6 +18,7 @@ from matriarch.api.cluster.status import StoreStatus
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_status
 from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_store_location
+from matriarch.controller.backup.restorability import record_inspection
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.backup.store_status import ACCEPT
@@ -41,6 +42,8 @@ class MaintenanceState:
     stores: tuple[dict[str, Any], ...] = ()
     """The entries for `status.backup.stores`."""
     conditions: tuple[Condition, ...] = ()
+    has_result: bool = False
+    """Whether a Job has just reported its findings."""
 
 
 async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
@@ -59,7 +62,8 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
         entry = await _maintain_store(env, context, store, place, entry)
         if entry.get("run"):
             found.append(entry)
-    return MaintenanceState(tuple(found), tuple(store_status.conditions(context, found)))
+    has_result = any(e["name"] in known and e.get("lookedAt") != known[e["name"]].looked_at for e in found)
+    return MaintenanceState(tuple(found), tuple(store_status.conditions(context, found)), has_result)
 
 
 async def _maintain_store(
@@ -69,17 +73,19 @@ async def _maintain_store(
     if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
     entry |= {"name": store.name, "place": where}
+    here = [b for b in _complete(context) if _where(b) == where]
     if entry.get("startedAt") and not entry.get("finishedAt"):
         job_status = await read_job(
             env, context.namespace, _name(context, store.name, entry["run"]), _uid(context), context.now
         )
+        names = {backup.metadata.name for backup in here}
+        await record_inspection(env, [b for b in context.backups if b["metadata"]["name"] in names], job_status.report)
         await clean_up(env, job_status)
         entry = store_status.with_job_result(entry, job_status, context.now)
         if not entry.get("finishedAt") and (
             lacks := await backup_store.missing_prerequisite(env.kube, context.namespace, place)
         ):
             entry["error"] = lacks[:1024]
-    here = [b for b in _complete(context) if _where(b) == where]
     if due(_facts(context, store, entry, here)):
         entry = await _start(env, context, store, place, entry, here)
     return entry

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.common.progress import size
+from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.jobs.status import JobStatus
@@ -67,9 +68,10 @@ def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: date
         if found.wal is not None and found.wal.newest is not None:
             new["newestSegment"] = found.wal.newest
     if found.wal is not None:
-        new["wal"] = _wal(entry.get("wal") or {}, found.wal, at)
+        new["wal"] = _wal(entry.get("wal") or {}, found.wal, at) | _recoverable(found.wal, entry.get("startedAt") or at)
     elif "wal" in new:  # the Job found no archive to check
         new["wal"] = {k: v for k, v in new["wal"].items() if k not in ("gaps", "gapsUnknown")}
+        new["wal"] |= {"checkedAt": entry.get("startedAt") or at, "windows": [], "bases": []}
     return new
 
 
@@ -87,11 +89,30 @@ def _wal(before: Mapping[str, Any], found: result.WalResult, at: str) -> dict[st
         "frozenSince": (before.get("frozenSince") or at) if found.frozen else None,
         "gaps": None if found.gaps is None else [_gap(gap) for gap in found.gaps],
         "gapsUnknown": found.unsure,
+        "oldestBackupAt": _seconds(found.oldest_backup) if found.oldest_backup else None,
+        "oldestBackupSchedule": found.oldest_schedule,
     }
     deletion = {k: before[k] for k in ("deletedFiles", "deletedBytes", "deletedAt") if k in before}
     if found.deleted:
         deletion = {"deletedFiles": found.deleted, "deletedBytes": found.deleted_bytes, "deletedAt": at}
     return {k: v for k, v in status.items() if v is not None} | deletion
+
+
+def _recoverable(found: result.WalResult, checked_at: str) -> dict[str, Any]:
+    if found.bases is None:
+        return {}
+    return {
+        "checkedAt": checked_at,
+        "windows": [{"since": _seconds(since), "until": _seconds(until)} for since, until in found.windows],
+        "bases": [
+            {"id": base.id, "finishedAt": _seconds(base.finished), "timeline": base.timeline, "lsn": base.lsn}
+            for base in found.bases
+        ],
+    }
+
+
+def _seconds(time: str) -> str:
+    return rfc3339(datetime.fromisoformat(time))
 
 
 def _gap(found: result.GapResult) -> dict[str, Any]:
@@ -120,7 +141,9 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
             )
         )
         found.append(Condition("WalExpiry", status, reason, message[:4096]))
-        if (gaps := _archive_gaps(wal)) is not None:
+        if (gap := archive_bases.reported_gap(context)) is not None:
+            found.append(wal_gaps.condition([gap]))
+        elif (gaps := _archive_gaps(wal)) is not None:
             found.append(wal_gaps.condition(gaps))
     return found
 

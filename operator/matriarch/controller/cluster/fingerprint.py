@@ -15,7 +15,7 @@ _POSITIONS = dict.fromkeys(
     ("lsn", "received_lsn", "replayed_lsn", "lag_bytes", "lag_seconds", "relayed", "site_positions")
 )
 _STREAM = dict.fromkeys(("flush_lsn", "lag_bytes"))
-_ARCHIVE = dict.fromkeys(("stored", "stored_bytes", "last_name", "last_lsn", "last_at"))
+_ARCHIVE = dict.fromkeys(("stored", "stored_bytes", "last_name", "last_lsn", "last_at", "complete_until", "continuous"))
 _WITHOUT_REFERENCES = 2  # in later versions of the format, equal values can have different bytes
 
 

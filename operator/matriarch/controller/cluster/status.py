@@ -12,12 +12,13 @@ from datetime import UTC, datetime
 from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
+from matriarch.common.jsonclass import decode
 from matriarch.controller.bootstrap.state import unavailable_while_empty
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import MANAGER, Env
-from matriarch.decide.backup import archive_health
+from matriarch.decide.backup import archive_health, recoverable
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
@@ -138,6 +139,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
     now = cluster_facts.timestamp(view.now) or ""
     mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
     holder = view.answers.get(facts.holder or "")
+    continuous = _continuous_wal(holder)
     own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
     own_conditions = unavailable_while_empty(b.cluster, own_conditions)
     status: Object = {
@@ -158,7 +160,8 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "primary": facts.holder if facts.serving and not facts.follows else None,
         "replica": _replica(facts),
         "demotionToken": lease.site.demoted or None if lease is not None and lease.site is not None else None,
-        "walArchive": _wal_archive(facts),
+        "walArchive": _wal_archive(facts, continuous),
+        **_recovery(view, before, continuous),
         "archiveKeys": [key.model_dump(by_alias=True, exclude_none=True) for key in archive_keys(b)] or None,
         "systemIdentifier": memory.system_identifier or None,
         "timeline": (holder or {}).get("timeline"),
@@ -220,7 +223,24 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     return without_none(found) or None
 
 
-def _wal_archive(facts: ClusterSnapshot) -> Object | None:
+def _continuous_wal(answer: Object | None) -> recoverable.ContinuousWal | None:
+    try:
+        report = ((answer or {}).get("archive") or {}).get("continuous")
+        return decode(recoverable.ContinuousWal, report) if report else None
+    except ValueError:  # from an agent of another version
+        return None
+
+
+def _recovery(view: ClusterView, before: Object, continuous: recoverable.ContinuousWal | None) -> Object:
+    backup = view.blueprint.cluster.status.backup
+    bases = backup.bases.model_dump(by_alias=True) if backup is not None and backup.bases is not None else None
+    return {
+        "recoveryWindow": recoverable.next_window(before.get("recoveryWindow"), bases, continuous),
+        "recoveryGap": recoverable.next_gap(before.get("recoveryGap"), bases, continuous, view.now),
+    }
+
+
+def _wal_archive(facts: ClusterSnapshot, continuous: recoverable.ContinuousWal | None) -> Object | None:
     holder = facts.get(facts.holder) if facts.holder is not None and facts.desired.archives else None
     archive = holder.agent.archive if holder is not None and holder.agent is not None else None
     if archive is None:
@@ -229,6 +249,7 @@ def _wal_archive(facts: ClusterSnapshot) -> Object | None:
     return without_none(
         {
             "store": archive.store or None,
+            "place": continuous.place if continuous is not None else None,
             "lastSegment": archive.last_segment or None,
             "lastLsn": archive.last_lsn or None,
             "lastStoredAt": cluster_facts.timestamp(stored),
@@ -386,6 +407,7 @@ def own_fields(status: Object) -> Object:
 def _without_volatile(status: Object) -> Object:
     """Return the status without its volatile values and with its keyed lists sorted, for comparison."""
     found = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
+    found["recoveryWindow"] = status.get("recoveryWindow", {}) | {"until": None}
     instances = [{k: v for k, v in i.items() if k not in _VOLATILE} for i in status.get("instanceStatuses") or ()]
     found["instanceStatuses"] = sorted(instances, key=lambda i: str(i["name"]))
     found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
@@ -394,4 +416,4 @@ def _without_volatile(status: Object) -> Object:
 
 def _moving(status: Object) -> Any:
     moving = {i["name"]: [i.get(k) for k in _VOLATILE] for i in status.get("instanceStatuses") or ()}
-    return moving, status.get("walArchive")
+    return moving, status.get("walArchive"), status.get("recoveryWindow")

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.controller.backup.status import parse_time
+from matriarch.decide.backup.recoverable import current_gap
 
 # Reasons of BackupHealthy for a cluster whose user has created neither a schedule nor a Backup.
 _NOT_ASKED_FOR = ("", "NotConfigured", "NoBackup")
@@ -41,7 +42,10 @@ def backup_gauges(
         found["matriarch_backup_unhealthy"] = float(healthy[0] == "False")
     if key_gone is not None:
         found["matriarch_backup_key_gone"] = float(key_gone)
-    return found | archive_gauges(status) | _stores(summary.get("stores") or (), now)
+    found |= archive_gauges(status) | _stores(summary.get("stores") or (), now)
+    if current_gap(status, summary.get("bases")) is not None:
+        found["matriarch_wal_archive_gap"] = 1.0
+    return found
 
 
 def archive_gauges(status: Mapping[str, Any]) -> dict[str, float]:

@@ -33,6 +33,8 @@ class HealthFacts:
     """Whether WAL is archived, or None if there is no bucket for it."""
     replaced: bool = False
     """Whether the data was restored or upgraded, and no good backup leads to it yet."""
+    archive_problem: str | None = None
+    """A sentence on why the WAL archive has no usable base backup."""
     running_name: str = ""
     broken: Mapping[str, str] = field(default_factory=dict)
     """For each schedule that is not suspended but can never make a backup, a sentence that explains why."""
@@ -71,6 +73,9 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
             "DataReplaced",
             f"The data was restored or upgraded. New writes cannot be restored until {until}.",
         )
+    if facts.archive_problem is not None:
+        until = f"Backup {facts.running_name} is complete" if facts.running_name else "there is a new physical Backup"
+        return "False", "NoBaseBackup", f"{facts.archive_problem} New writes cannot be restored until {until}."
     late = sorted(
         (due, name)
         for name, due in facts.due.items()

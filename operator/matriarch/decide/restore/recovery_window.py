@@ -99,6 +99,17 @@ def recovery(
     return RecoveryWindow(tuple(reaches), tuple(gaps), lonely)
 
 
+def merge_periods(periods: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, datetime]]:
+    """Join the periods that overlap, and return them oldest first."""
+    merged: list[tuple[datetime, datetime]] = []
+    for first, last in sorted(periods):
+        if merged and first <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(merged[-1][1], last))
+        else:
+            merged.append((first, last))
+    return merged
+
+
 def leads(base: BaseBackup, line_of: Iterable[Switch]) -> bool:
     """Return whether the history passes through the backup's timeline and forks from it after the backup's end."""
     return any(s.parent == base.timeline and s.lsn >= base.stop for s in line_of)

@@ -1,6 +1,6 @@
 """Describe what a cluster can be restored to, from the status of its resources. Pure.
 
-The result is as current as the last repository maintenance. `matriarch verify --recovery` reads the store itself.
+`matriarch verify --recovery` reads the store itself.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from typing import Any
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
+from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.recoverable import archive_store, recovery_windows
 from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Object
@@ -34,7 +36,7 @@ def recovery(
     return {
         "cluster": name,
         "namespace": cluster["metadata"]["namespace"],
-        "windows": _shipping_window(cluster) or _archive_windows(cluster, backups),
+        "windows": _shipping_window(cluster) or _archive_windows(cluster),
         "oldestBackupAt": finished[0] if finished else None,
         "newestBackupAt": finished[-1] if finished else None,
         "schedules": [_schedule(schedule) for schedule in schedules],
@@ -51,7 +53,7 @@ def latest_for_target(cluster: Object | None, backups: Sequence[Object], request
             name=backup["metadata"]["name"],
             finished=datetime.fromisoformat(status_of(backup)["finishedAt"]),
             lsn=parse_lsn(status_of(backup).get("lsn") or "0/0"),
-            beside_archive=responses.backup(backup)["store"] == (status.get("walArchive") or {}).get("store"),
+            beside_archive=responses.backup(backup)["store"] == archive_store(status),
             current_data=status_of(backup).get("systemIdentifier") == status.get("systemIdentifier"),
         )
         for backup in backups
@@ -82,29 +84,12 @@ def _is_physical(backup: Object) -> bool:
 
 
 def _is_good(backup: Object) -> bool:
-    summary = responses.backup(backup)
-    return summary["state"] == "Complete" and summary["completed"] is not None and not summary["suspect"]
+    return is_good_backup(backup) and "finishedAt" in status_of(backup)
 
 
-def _archive_windows(cluster: Object, backups: Sequence[Object]) -> list[models.RecoveryWindow]:
-    """Return one window for each stretch of archived WAL without a gap. It starts at the stretch's first backup."""
-    status = status_of(cluster)
-    archive = status.get("walArchive") or {}
-    if not archive.get("lastStoredAt"):
-        return []
-    stores = (status.get("backup") or {}).get("stores") or ()
-    store: Object = next((each for each in stores if each["name"] == archive.get("store")), {})
-    ends = [*sorted(gap["since"] for gap in (store.get("wal") or {}).get("gaps") or ()), archive["lastStoredAt"]]
-    starts = sorted(
-        status_of(backup)["finishedAt"]
-        for backup in backups
-        if _is_physical(backup) and _is_good(backup) and responses.backup(backup)["store"] == archive.get("store")
-    )
-    windows: list[models.RecoveryWindow] = []
-    for previous, end in zip(["", *ends], ends, strict=False):
-        if start := next((time for time in starts if previous < time <= end), None):
-            windows.append({"start": start, "end": end})
-    return windows
+def _archive_windows(cluster: Object) -> list[models.RecoveryWindow]:
+    windows = recovery_windows(status_of(cluster))
+    return [{"start": models.Time(since), "end": models.Time(until)} for since, until in windows]
 
 
 def _shipping_window(cluster: Object) -> list[models.RecoveryWindow]:

@@ -25,6 +25,7 @@ from matriarch.jobs.spec import JobSpec, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import catalog, expire, lineage
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
@@ -211,10 +212,12 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     assert made[link].body.id in found.message
     known = catalog.read_catalog(store)
     if damage != "map altered":  # which shows only when it is read
-        assert lineage.ChainInspector(store, known, [KEY]).fault(made[2].body.id) is not None
+        assert made[2].body.id in {b.id for b in inspect_backups(store, known, [KEY]) if b.defects}
         good = {f.id: f.good for f in expire.gather_facts(store, known, [KEY], Retention())}
         assert not good[made[2].body.id]
-        assert not any(f.good for f in wal_expire.facts(store, known, [KEY]) if f.id == made[2].body.id)
+        assert not any(
+            f.good for f in wal_expire.plan_expiry(store, [KEY], None).archive.backups if f.id == made[2].body.id
+        )
     plan = expire.plan(store, known, [KEY], Retention(count=1), store.now())
     assert plan.delete == () or made[0].body.id not in plan.delete
 

@@ -48,4 +48,4 @@ async def test_a_run_starts_when_it_is_due_and_no_other_operation_runs(monkeypat
         for _ in range(20):
             await asyncio.sleep(0)
     task.cancel()
-    assert started == [START + timedelta(minutes=2), START + timedelta(minutes=5000)]
+    assert started == [START, START + timedelta(minutes=2), START + timedelta(minutes=5000)]

@@ -21,9 +21,14 @@ def backup(number: int, method: str = "physical", store: str = "offsite") -> dic
     }
 
 
-def cluster(*gaps: int) -> dict[str, Any]:
-    stores = [{"name": "offsite", "wal": {"gaps": [{"since": day(gap)} for gap in gaps]}}]
-    status = {"walArchive": {"store": "offsite", "lastStoredAt": day(20)}, "backup": {"stores": stores}}
+def cluster(*inspected: tuple[int, int]) -> dict[str, Any]:
+    """A cluster without a primary."""
+    archive = {"store": "offsite", "place": "s3://backups"}
+    windows = [{"since": day(since), "until": day(until)} for since, until in inspected]
+    status = {
+        "recoveryWindow": {**archive, "since": day(10), "until": day(20)},
+        "backup": {"bases": archive, "stores": [{"place": "s3://backups", "wal": {"windows": windows}}]},
+    }
     return {"metadata": {"name": "orders", "namespace": "prod"}, "status": status}
 
 
@@ -31,10 +36,10 @@ BACKUPS = [backup(1, "logical"), backup(2, store="local"), backup(3), backup(10)
 
 
 @pytest.mark.parametrize(
-    ("gaps", "windows"), [((), [(3, 20)]), ((5,), [(3, 5), (10, 20)]), ((5, 7, 15), [(3, 5), (10, 15)])]
+    ("inspected", "windows"), [([], [(10, 20)]), ([(3, 5), (10, 12)], [(3, 5), (10, 20)]), ([(3, 21)], [(3, 20)])]
 )
-def test_a_window_runs_from_a_physical_backup_to_the_next_gap(gaps: Any, windows: Any) -> None:
-    found = recovery.recovery(cluster(*gaps), BACKUPS, [], [])
+def test_the_windows_end_where_the_last_primary_reported(inspected: Any, windows: Any) -> None:
+    found = recovery.recovery(cluster(*inspected), BACKUPS, [], [])
     assert found["windows"] == [{"start": day(start), "end": day(end)} for start, end in windows]
     assert (found["oldestBackupAt"], found["newestBackupAt"]) == (day(1), day(12))
 

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 import asyncpg
@@ -27,6 +28,7 @@ from matriarch.decide.backup.chain import (
     ParentCandidate,
     SourceServer,
     WalRange,
+    chain_of,
     choose_parent,
     covering_summaries,
     find_divergence,
@@ -37,6 +39,7 @@ from matriarch.postgres.timeline import Switch, history_file, parse_history
 from matriarch.repository import catalog, lineage, manifest_reader
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import StoredBackup, inspect_backups
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.stores.base import Store
@@ -134,18 +137,31 @@ def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -
 def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[ParentCandidate]:
     """Return the newest physical backups, newest first. Each one's whole chain is checked, but no data is read."""
     keys = tuple(keys)
-    physical = [m for m in known.manifests if m.body.physical is not None]
-    inspector = lineage.ChainInspector(store, known, keys)
-    return [_candidate(m, inspector) for m in physical[:_MAX_CANDIDATES]]
+    newest = islice(inspect_backups(store, known, keys, "physical"), _MAX_CANDIDATES)
+    return [_candidate(backup.manifest, _why_no_parent(store, known, backup, keys)) for backup in newest]
 
 
-def _candidate(manifest: Manifest, inspector: lineage.ChainInspector) -> ParentCandidate:
+def _why_no_parent(store: Store, known: Catalog, backup: StoredBackup, keys: tuple[Kek, ...]) -> str | None:
+    if backup.defects:
+        return backup.defects[0].text
+    try:  # `backup.opens` is also true for a public key, which cannot read the parent's file map
+        manifest_reader.open_manifest(store, backup.manifest, keys)
+    except (Refused, Corrupt):
+        return "no key here opens it"
+    if not backup.opens and backup.manifest.body.encryption is not None:
+        return "no key here opens the backups that it builds on"
+    chain = chain_of(backup.id, lineage.parents(known))
+    if any(lineage.is_being_deleted(store, m) for m in known.manifests if m.body.id in chain):
+        return "it is being deleted"
+    return None
+
+
+def _candidate(manifest: Manifest, fault: str | None) -> ParentCandidate:
     body = manifest.body
     assert body.physical is not None
     own = body.physical.lineage
     try:
         start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
-        fault = inspector.fault(body.id, strict=True)
     except ValueError:
         start, stop, fault = 0, 0, "its start or stop LSN is invalid"
     return ParentCandidate(

@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, read_listing
-from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.wal_retention import (
     Archive,
     ExpiryAction,
@@ -25,11 +24,11 @@ from matriarch.decide.backup.wal_retention import (
     plan_wal,
 )
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_start
-from matriarch.repository import catalog, integrity, lineage, manifest_reader, names, ownership, sharing
+from matriarch.repository import catalog, integrity, names, ownership, sharing
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.manifest import Manifest
+from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
 from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
 
@@ -44,6 +43,7 @@ class ArchiveSnapshot:
     mark: Mark | None
     listing: Listing
     known: Catalog
+    backups: tuple[StoredBackup, ...]
 
     @property
     def turn(self) -> ExpiryAction:
@@ -55,37 +55,21 @@ class ArchiveSnapshot:
         return sum(s.size for s in self.listing.files if s.name.text in wanted)
 
 
-def facts(
-    store: Store, known: Catalog, keys: Iterable[Kek], *, accept_suspect: bool = False
-) -> tuple[PhysicalFact, ...]:
-    """Return the facts about each physical backup. An invalid start LSN in a manifest becomes 0.
-
-    With `accept_suspect`, a backup with bad pages still counts as good.
-    """
-    keys = tuple(keys)
-    found = [
-        _fact(store, m, keys, accept_suspect=accept_suspect) for m in known.manifests if m.body.physical is not None
-    ]
-    parents = lineage.parents(known)
-    good = restorable_backups({f.id: f.good for f in found}, {f.id: parents[f.id] for f in found})
-    return tuple(replace(f, good=f.id in good) for f in found)
-
-
-def _fact(store: Store, manifest: Manifest, keys: tuple[Kek, ...], *, accept_suspect: bool) -> PhysicalFact:
-    body = manifest.body
+def _fact(backup: StoredBackup) -> PhysicalFact:
+    """An invalid start LSN in the manifest becomes 0."""
+    body = backup.manifest.body
     assert body.physical is not None
     try:
         start = parse_lsn(body.physical.start_lsn)
     except ValueError:
         start = 0
-    ours = manifest_reader.is_authentic(store, manifest, keys)
     return PhysicalFact(
         id=body.id,
         timeline=body.physical.timeline,
         start=start,
         finished=names.parse_timestamp(body.finished),
-        good=ours is True and (accept_suspect or not body.suspect) and catalog.is_complete(store, manifest),
-        authentic=ours is not False,
+        good=backup.is_good and backup.opens,
+        authentic=not backup.has(DefectKind.NOT_AUTHENTIC),
         segment_size=body.physical.wal_segment_size,
     )
 
@@ -118,9 +102,10 @@ def plan_expiry(
     known = catalog.read_catalog(store)
     done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
     lost = integrity.find_losses(store, known, expected, listing.segment_names) if expected is not None else ()
+    backups = tuple(inspect_backups(store, known, keys))
     archive = Archive(
         now=now,
-        backups=facts(store, known, keys),
+        backups=tuple(_fact(backup) for backup in backups if backup.manifest.body.physical is not None),
         files=tuple(_wal_fact(s) for s in listing.files),
         running=tuple(r for r in running if r not in done),
         broken=tuple(b.key for b in known.broken),
@@ -129,7 +114,7 @@ def plan_expiry(
         shared=sharing.shared(store, uid, now),
         remembered=expected.wal if expected is not None else None,
     )
-    return ArchiveSnapshot(archive, plan_wal(archive, window), _read_mark(store), listing, known)
+    return ArchiveSnapshot(archive, plan_wal(archive, window), _read_mark(store), listing, known, backups)
 
 
 def _wal_fact(stored: ArchivedFile) -> WalFact:

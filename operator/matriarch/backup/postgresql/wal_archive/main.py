@@ -14,10 +14,12 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.continuity import ContinuityWatch
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
@@ -32,6 +34,7 @@ from matriarch.common.reasons import Reason as StoreReason
 from matriarch.common.throttle import Throttle
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
@@ -45,7 +48,11 @@ _FOLLOWED_OUTAGE = 5.0  # The same for a following standby, which then tries its
 
 
 def open_wal_repository(
-    config: ArchiveConfig, system: int, stop: StopFlag, given: tuple[Kek, ...] | None = None
+    config: ArchiveConfig,
+    system: int,
+    stop: StopFlag,
+    given: tuple[Kek, ...] | None = None,
+    on_open: Callable[[Store], None] = lambda _: None,
 ) -> WalRepository:
     """Open the WAL repository. `given` overrides the keys that the configuration names.
 
@@ -66,6 +73,7 @@ def open_wal_repository(
     outage = _FOLLOWED_OUTAGE if config.mode == "follow" else _STORE_OUTAGE
     store = open_store(_with_folder(config, system), stop, outage=outage, connections=config.parallel + 2)
     store.check()
+    on_open(store)
     pace = Throttle(config.max_rate, stop.sleep) if config.max_rate else _no_throttle
     return WalRepository(
         store,
@@ -122,11 +130,13 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
+    bucket = config.store.s3 or config.store.gcs or config.store.azure
+    watch = ContinuityWatch(folder, bucket.endpoint if bucket is not None else None)
     archiver = None
     if config.mode == "archive":
         archiver = Archiver(
             folder,
-            lambda system: open_wal_repository(config, system, stop, keys),
+            lambda system: open_wal_repository(config, system, stop, keys, watch.use_store),
             parallel=config.parallel,
             leads=config.leads,
             patience=config.patience,
@@ -138,11 +148,12 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
         prefetch=config.prefetch,
         parallel=config.parallel,
     )
-    await serve(Path(config.socket), archiver, fetcher)
+    await serve(Path(config.socket), archiver, fetcher, watch)
     running = asyncio.create_task(archiver.run()) if archiver is not None else None
     ends = (ended.wait(), _await_parent_exit(parent), _await_data_replaced(folder))
     waits: list[asyncio.Task[object]] = [asyncio.create_task(end) for end in ends]
     waits += [running] if running is not None else []
+    waits += [asyncio.create_task(watch.run(archiver.report))] if archiver is not None else []
     await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
     stop.set()
     if running is not None and running.done():

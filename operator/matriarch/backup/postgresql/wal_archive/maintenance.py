@@ -7,23 +7,24 @@ cluster's status. A run can be killed at any time, and it deletes nothing while 
 from __future__ import annotations
 
 from datetime import datetime, timedelta
+from itertools import islice
 
 from matriarch.backup.postgresql.wal_archive import expire
 from matriarch.backup.postgresql.wal_archive.expire import ArchiveSnapshot
-from matriarch.backup.postgresql.wal_archive.listing import histories
 from matriarch.backup.postgresql.wal_archive.point_records import expire_records
-from matriarch.backup.postgresql.wal_archive.restorable import base_of
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
-from matriarch.decide.restore.wal_gaps import find_gaps
-from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
+from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import MaintenanceTask
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.repository import catalog, integrity, manifest_reader, ownership, sharing
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import StoredBackup, inspect_backups
 from matriarch.repository.names import timestamp
+from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
 
 GAPS = 3
@@ -38,7 +39,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     store.check()
     if store.get(ownership.OWNER) is None:
         lost = integrity.find_losses(store, catalog.Catalog((), ()), task.expected)
-        return MaintenanceResult(backups=0, head=task.expected.head, lost=lost)
+        return MaintenanceResult(backups=0, head=task.expected.head, lost=lost, defects=_defects((), task.expected))
     if uid:
         sharing.write_note(store, uid)
     if not task.wal:
@@ -49,6 +50,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
             head=integrity.head(store, known, task.expected.head),
             lost=lost,
             other_keys=manifest_reader.count_missing_keys(store, known, keys),
+            defects=_defects(tuple(inspect_backups(store, known, keys)), task.expected),
         )
     snapshot = expire.plan_expiry(
         store,
@@ -58,7 +60,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         elsewhere=tuple(_lsn(text) for text in task.elsewhere),
         uid=uid,
     )
-    gaps = _gaps(store, keys, snapshot)
+    found = restorable(store, keys, listing=snapshot.listing, backups=snapshot.backups)
     turn = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
     if task.delete and snapshot.plan.frozen is None:
         expire_records(store, snapshot.known)
@@ -66,8 +68,9 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         backups=len(snapshot.known.manifests),
         head=integrity.head(store, snapshot.known, task.expected.head),
         lost=snapshot.archive.lost,
-        wal=_wal(snapshot, turn, task, gaps),
+        wal=_wal(snapshot, turn, task, found),
         other_keys=manifest_reader.count_missing_keys(store, snapshot.known, keys),
+        defects=_defects(found.backups, task.expected),
     )
 
 
@@ -79,27 +82,40 @@ def _lsn(text: str) -> int:
         return 0
 
 
-def _gaps(store: Store, keys: tuple[Kek, ...], snapshot: ArchiveSnapshot) -> tuple[GapResult, ...] | str:
-    """Return the newest gaps in the recovery window, or a message if they cannot be determined.
+def _defects(backups: tuple[StoredBackup, ...], expected: ExpectedStore) -> dict[str, str]:
+    """Return the defects of the backups that have a Backup resource, which already shows its own bad pages."""
+    stored, defects = {backup.id: backup for backup in backups}, dict[str, str]()
+    for known in reversed(expected.backups):
+        if (backup := stored.get(known.id)) is None:
+            defects[known.id] = "Missing"
+        elif backup.defects and not backup.manifest.body.suspect:
+            defects[known.id] = backup.defects[0].kind.value
+    return dict(islice(defects.items(), MAX_DEFECTS))
 
-    Only good backups count, because the others cannot be recovered whatever WAL there is.
-    """
-    good = {b.id for b in snapshot.archive.backups if b.good}
-    bases = [base_of(m.body) for m in snapshot.known.manifests if m.body.id in good]
-    lines, unread = histories(store, snapshot.listing, keys)
-    why = {timeline: str(error) for timeline, error in unread.items()}
-    found = find_gaps(bases, snapshot.listing.segments, lines, snapshot.archive.now, why)
-    if isinstance(found, str):
-        return found
+
+def _gaps(found: Restorable) -> tuple[GapResult, ...] | str:
+    if isinstance(found.gaps, str):
+        return found.gaps
     return tuple(
         GapResult(since=timestamp(h.since), until=timestamp(h.until) if h.until else None, lacking=h.lacking)
-        for h in found[-GAPS:]
+        for h in found.gaps[-GAPS:]
     )
 
 
-def _wal(
-    snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, gaps: tuple[GapResult, ...] | str
-) -> WalResult:
+def _bases(found: Restorable) -> tuple[BaseResult, ...]:
+    """Return the oldest and the two newest good physical backups after the last gap."""
+    bases = [base_of(backup.manifest.body) for backup in reversed(found.backups) if backup.id in found.good]
+    for gap in () if isinstance(found.gaps, str) else found.gaps:
+        bases = [base for base in bases if gap.until is not None and base.finished >= gap.until]
+    return tuple(
+        BaseResult(id=base.id, finished=timestamp(base.finished), timeline=base.timeline, lsn=format_lsn(base.stop))
+        for base in bases[:1] + bases[1:][-2:]
+    )
+
+
+def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, found: Restorable) -> WalResult:
+    gaps = _gaps(found)
+    oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
     plan, files = snapshot.plan, snapshot.listing.files
     deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
     going, taken = set(plan.gone), set(deleted)
@@ -124,6 +140,10 @@ def _wal(
         newest=newest,
         gaps=None if isinstance(gaps, str) else gaps,
         unsure=gaps[:256] if isinstance(gaps, str) else None,
+        windows=tuple((timestamp(since), timestamp(until)) for since, until in found.windows[-GAPS:]),
+        bases=_bases(found),
+        oldest_backup=oldest.finished if oldest is not None else None,
+        oldest_schedule=oldest.schedule if oldest is not None else None,
     )
 
 

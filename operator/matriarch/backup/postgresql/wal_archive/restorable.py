@@ -9,20 +9,22 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
+from datetime import datetime
 
 from matriarch.backup.postgresql.verify import system_of
-from matriarch.backup.postgresql.wal_archive import expire
-from matriarch.backup.postgresql.wal_archive.listing import histories, read_listing
+from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_listing
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.base_choice import can_replace, choose, choose_accepting
 from matriarch.decide.restore.pitr import Archive, Route, Target, Written, route
-from matriarch.decide.restore.recovery_window import BaseBackup, RecoveryWindow, Segment, recovery
+from matriarch.decide.restore.recovery_window import BaseBackup, RecoveryWindow, Segment, merge_periods, recovery
+from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import catalog, failed_checks, names
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.stores.base import Store
@@ -30,16 +32,34 @@ from matriarch.repository.stores.base import Store
 
 @dataclass(frozen=True, slots=True)
 class Restorable:
-    """A store's recovery window.
-
-    `good` holds the IDs of the backups that are complete, have no bad pages, and failed neither authentication
-    nor a recorded check.
-    """
+    """What a store can restore: its backups with their defects, and the ranges of time that WAL adds."""
 
     recovery: RecoveryWindow
     good: frozenset[str]
+    """The IDs of the physical backups that have no defect and that the keys open."""
     segments: int
     strange: tuple[str, ...]
+    backups: tuple[StoredBackup, ...] = ()
+    gaps: tuple[WalGap, ...] | str = ()
+    """The lasting gaps after the backups without a defect, or why they are unknown."""
+
+    @property
+    def windows(self) -> list[tuple[datetime, datetime]]:
+        """The periods to which a good backup can be recovered, oldest first."""
+        return merge_periods((r.first_time, r.last_time) for r in self.recovery.reaches if r.backup in self.good)
+
+    @property
+    def open_gap(self) -> WalGap | None:
+        """The gap that no backup follows, so that the newest writes cannot be restored."""
+        return None if isinstance(self.gaps, str) else next((gap for gap in self.gaps if gap.until is None), None)
+
+    @property
+    def archive_problem(self) -> str:
+        """A sentence on why the newest archived WAL cannot be restored, or ""."""
+        if self.open_gap is not None:
+            return condition([self.open_gap]).message
+        has_base = any(backup.is_good and backup.manifest.body.physical for backup in self.backups)
+        return "" if has_base or not self.segments else str(self.gaps)
 
 
 def base_of(body: Body) -> BaseBackup:
@@ -96,12 +116,13 @@ def choose_backup(
     A backup that failed a check is replaced by an earlier one only if WAL supplies all the writes in between.
     """
     known = catalog.read_catalog(store)
-    good = {f.id for f in expire.facts(store, known, keys) if f.good}
+    opened = [backup for backup in inspect_backups(store, known, keys, "physical") if backup.opens]
+    good = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK)}
     found = {m.body.id: m for m in known.manifests if m.body.physical is not None}
     bases = {of: replace(base_of(m.body), next_xid=m.next_xid) for of, m in found.items()}
     suspect = set()
     if accept_suspect:
-        suspect = {f.id for f in expire.facts(store, known, keys, accept_suspect=True) if f.good} - good
+        suspect = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK, DefectKind.SUSPECT)} - good
     choice = choose_accepting((bases[of] for of in good), (bases[of] for of in suspect), target, archive)
     if choice is not None:
         manifest, failures = found[choice.made.id], failed_checks.read_failures(store, known)
@@ -129,27 +150,35 @@ def restorable(
     damaged: Collection[str] = frozenset(),
     spoilt: Collection[str] = frozenset(),
     system: int | None = None,
+    listing: Listing | None = None,
+    backups: tuple[StoredBackup, ...] | None = None,
 ) -> Restorable:
-    """Compute the store's recovery window, without changing anything.
+    """Return what the store can restore, without changing anything.
 
     `damaged` holds the keys of archived files, and `spoilt` the IDs of backups, that failed verification. For `system`,
     see `histories`. Raises Unavailable, or Refused or Corrupt for a fault of the store itself. A faulty file counts as
-    a gap.
+    a gap. A caller that has already read `listing` or `backups` may pass them.
     """
-    keys = tuple(keys)
-    listing = read_listing(store)
-    known = catalog.read_catalog(store)
-    spoilt = {*spoilt, *failed_checks.read_failures(store, known)}
-    good = frozenset(f.id for f in expire.facts(store, known, keys) if f.good and f.id not in spoilt)
-    bases = [base_of(m.body) for m in known.manifests if m.body.physical is not None]
+    keys, listing = tuple(keys), listing or read_listing(store)
+    if backups is None:
+        backups = tuple(inspect_backups(store, catalog.read_catalog(store), keys))
+    physical = [backup for backup in backups if backup.manifest.body.physical is not None]
+    intact = {b.id for b in physical if b.is_good and b.id not in spoilt}
+    good = frozenset(b.id for b in physical if b.id in intact and b.opens)
+    bases = [base_of(backup.manifest.body) for backup in physical]
     segments = [
         Segment(timeline=timeline, start=number * SEGMENT_SIZE, stored=stored)
         for (timeline, number), stored in listing.segments.items()
     ]
     useless = {(s.name.timeline, s.name.start // SEGMENT_SIZE) for s in listing.segment_files if s.key in damaged}
     sound = replace(listing, files=tuple(s for s in listing.files if s.key not in damaged))
-    lines, unread = histories(store, sound, keys, system)
+    try:
+        lines, unread = histories(store, sound, keys, system)
+    except Corrupt:  # the owner marker is damaged, but the backups name the system too
+        lines, unread = histories(store, sound, keys, system_of(store, catalog.read_catalog(store))[0] or 0)
     why = {s.name.timeline: "it is damaged" for s in listing.files if s.name.kind == "history" and s.key in damaged}
     why |= {timeline: str(error) for timeline, error in unread.items()}
     recoverable = recovery(bases, segments, lines, why, useless)
-    return Restorable(recoverable, good, len(segments), listing.strange)
+    usable = [base for base in bases if base.id in (good if keys else intact)]  # finding a gap needs no key
+    gaps = find_gaps(usable, sound.segments, lines, store.now(), why)
+    return Restorable(recoverable, good, len(segments), listing.strange, backups, gaps)

@@ -8,7 +8,8 @@ Each request and each reply is one line:
     last <segment> <lsn>            ok <segment> | no <message>
                                     The cluster has shut down for good, with its last record at <lsn>.
     record <packed JSON>            ok | no <message>
-    status leads|follows            An ArchiverReport as JSON. The argument sets this member's role.
+    status leads|follows            An ArchiverReport as JSON, with a ContinuousWal under `continuous`.
+                                    The argument sets this member's role.
     status <role> <timeline> <lsn>  The same, with the position up to which the running server has flushed WAL.
     status                          The same, without changing the role.
     trail                           A FollowerReport as JSON, from a follower of another site's archive.
@@ -27,6 +28,7 @@ import os
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
+from matriarch.backup.postgresql.wal_archive.continuity import ContinuityWatch
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
 from matriarch.common.jsonclass import encode
@@ -37,7 +39,9 @@ log = logging.getLogger(__name__)
 _LINE = 1 << 16
 
 
-async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyncio.Server:
+async def serve(
+    path: Path, archiver: Archiver | None, fetcher: Fetcher, watch: ContinuityWatch | None = None
+) -> asyncio.Server:
     """Start listening, and replace any socket that an earlier process left behind."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fresh = path.with_name(f".{path.name}.{os.getpid()}")
@@ -46,7 +50,7 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError), contextlib.closing(writer):
             line = (await reader.readline()).decode("ascii", "replace").strip()
-            answer = " ".join((await _answer(line, archiver, fetcher)).split("\n"))
+            answer = " ".join((await _answer(line, archiver, fetcher, watch)).split("\n"))
             whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
             writer.write((answer.encode() if whole else answer.encode()[:4000]) + b"\n")
             await writer.drain()
@@ -57,7 +61,7 @@ async def serve(path: Path, archiver: Archiver | None, fetcher: Fetcher) -> asyn
     return server
 
 
-async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str:
+async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher, watch: ContinuityWatch | None) -> str:
     match line.split():
         case ["push", name, device, inode] if archiver is not None and device.isdecimal() and inode.isdecimal():
             result = await archiver.push(name, int(device), int(inode))
@@ -77,7 +81,7 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher) -> str
             if words:
                 flushed = WalPosition(int(words[1]), int(words[2])) if len(words) == 3 else None
                 archiver.set_role(leads=words[0] == "leads", flushed=flushed)
-            return json.dumps(encode(archiver.report()))
+            return json.dumps(encode(archiver.report()) | {"continuous": encode(watch and watch.latest)})
         case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
             if word:
                 fetcher.closed = word == ["closed"]

@@ -32,11 +32,14 @@ from matriarch.repository import catalog, failed_checks, lineage, manifest_reade
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.folders import FolderSummary, summarize
+from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server, Session
+
+_LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}
 
 
 class _State(NamedTuple):
@@ -47,22 +50,25 @@ class _State(NamedTuple):
 
 
 def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json: bool) -> None:
-    async def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary]]:
+    async def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
         keys = read_keys(key_files)
         where = open_store(parse_store(store, endpoint))
         await asyncio.to_thread(where.check)
         known = await asyncio.to_thread(catalog.read_catalog, where)
-        inspector = lineage.ChainInspector(where, known, keys)
-        states = {m.body.id: await asyncio.to_thread(_state, where, m, keys, inspector) for m in known.manifests}
+        found = await asyncio.to_thread(
+            lambda: restorable(where, keys, backups=tuple(inspect_backups(where, known, keys)))
+        )
+        states = {backup.id: await asyncio.to_thread(_state, where, backup, keys) for backup in found.backups}
         elsewhere = [] if known.manifests or known.broken else await asyncio.to_thread(ownership.folders, where)
-        return known, states, await asyncio.to_thread(summarize, where, elsewhere)
+        return known, states, await asyncio.to_thread(summarize, where, elsewhere), found
 
-    known, states, elsewhere = terminal.run(work(), line=lambda: "reading manifests")
+    known, states, elsewhere, found = terminal.run(work(), line=lambda: "reading manifests")
     if as_json:
         show_json(
             {
                 "backups": [{**describe(m), "state": states[m.body.id].text} for m in known.manifests],
                 "damaged": [{"manifest": b.key, "error": str(b.error)} for b in known.broken],
+                **({"recovery": recovery_json(found)} if found.segments else {}),
                 **({"folders": [_folder_json(*each) for each in elsewhere.items()]} if elsewhere else {}),
             }
         )
@@ -87,7 +93,11 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
         note("The store holds no complete backup.")
     for broken in known.broken:
         note(f"damaged: {broken.error}")
-    if known.broken or not all(state.usable for state in states.values()):
+    for first, last in () if as_json or not found.segments else found.windows:
+        note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
+    if found.archive_problem:
+        note(f"warning: {found.archive_problem}")
+    if known.broken or found.open_gap or not all(state.usable for state in states.values()):
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -126,19 +136,12 @@ def _type(manifest: Manifest) -> str:
     return "incremental" if lineage.parent_of(manifest.body) is not None else manifest.body.kind
 
 
-def _state(store: Store, manifest: Manifest, keys: tuple[Kek, ...], inspector: lineage.ChainInspector) -> _State:
-    """Determine a backup's state without reading its data."""
-    stored = store.size(manifest.body.object.path)
-    if stored is None:
-        return _State("incomplete: its data is missing", usable=False)
-    if not catalog.is_complete(store, manifest):
-        return _State("incomplete: its data has another size", usable=False)
-    if manifest.body.suspect:
-        return _State("Suspect: pages were bad when it was made", usable=False)
-    if lineage.parent_of(manifest.body) is not None and (fault := inspector.fault(manifest.body.id)) is not None:
-        return _State(f"incomplete: {fault}", usable=False)
-    if (failure := failed_checks.read_failure(store, manifest)) is not None:
-        return _State(str(failure), usable=False)
+def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
+    manifest = backup.manifest
+    if backup.defects:
+        defect = backup.defects[0]
+        label = _LABELS.get(DefectKind.INCOMPLETE if defect.is_inherited else defect.kind)
+        return _State(f"{label}: {defect.text}" if label else defect.text.removeprefix("it "), usable=False)
     if manifest.body.encryption is None:
         return _State("complete, unencrypted", usable=True)
     if not keys:

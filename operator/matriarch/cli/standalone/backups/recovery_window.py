@@ -35,7 +35,7 @@ def print_recovery(found: Restorable) -> None:
         )
     elif found.segments:
         note(f"There is no physical backup: the archive's {found.segments} segments cannot be restored by themselves.")
-    for first, last in windows(found):
+    for first, last in found.windows:
         show(f"Any point in time from {_time(first)} to {_time(last)} can be restored.")
     for gap in found.recovery.gaps:
         note(f"gap: {gap}")
@@ -44,17 +44,6 @@ def print_recovery(found: Restorable) -> None:
             note(f"no backup can be recovered to timeline {timeline}")
     for key in found.strange[:10]:
         note(f"unrecognized object, never deleted: {key}")
-
-
-def windows(found: Restorable) -> list[tuple[datetime, datetime]]:
-    """Merge the ranges of all good backups into continuous recovery windows."""
-    spans: list[tuple[datetime, datetime]] = []
-    for first, last in sorted((r.first_time, r.last_time) for r in found.recovery.reaches if r.backup in found.good):
-        if spans and first <= spans[-1][1]:
-            spans[-1] = (spans[-1][0], max(spans[-1][1], last))
-        else:
-            spans.append((first, last))
-    return spans
 
 
 def describe_loss(name: WalName, found: Restorable) -> str:
@@ -88,7 +77,7 @@ def recovery_json(found: Restorable) -> dict[str, Any]:
             }
             for r in found.recovery.reaches
         ],
-        "windows": [{"from": _time(first), "to": _time(last)} for first, last in windows(found)],
+        "windows": [{"from": _time(first), "to": _time(last)} for first, last in found.windows],
         "timesFrom": "the backup's manifest and the store's clock",
         "gaps": list(found.recovery.gaps),
         "unreachableTimelines": list(found.recovery.unreachable),

@@ -38,7 +38,7 @@ class StoreVerification:
     def well(self) -> bool:
         if self.broken or self.small or self.wal.damaged or self.wal.unopened or self.reach.recovery.gaps:
             return False
-        return not self.failures and all(one.whole and not one.manifest.body.suspect for one in self.backups)
+        return all(one.whole for one in self.backups) and all(backup.is_good for backup in self.reach.backups)
 
 
 def print_report(found: StoreVerification, *, named: bool) -> None:

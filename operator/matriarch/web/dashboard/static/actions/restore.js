@@ -7,7 +7,7 @@ import { clusterLink } from "../core/router.js";
 
 const POINT_IN_TIME = "point in time"; // cannot be the name of a backup
 
-export const isRestorable = ({ state, suspect }) => state === "Complete" && !suspect;
+export const isRestorable = ({ state, suspect, defect }) => state === "Complete" && !suspect && !defect;
 
 export const restoreToCopy = {
   label: "Restore to a copy",

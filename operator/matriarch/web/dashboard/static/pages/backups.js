@@ -125,8 +125,9 @@ function traits({ method, store, encrypted, expires }) {
     .join(" · ");
 }
 
-function stateCell({ state, suspect, verified, progress }) {
+function stateCell({ state, suspect, defect, verified, progress }) {
   if (suspect) return badge("critical", "Suspect");
+  if (defect) return h("span", { title: defect }, badge("critical", "Unrestorable"));
   if (verified) return badge("good", "Verified");
   return progress?.percent == null ? stateBadge(state) : badge("info", `${state} ${progress.percent}%`);
 }

@@ -1,0 +1,113 @@
+"""Decide up to what time a running cluster can be recovered from its WAL archive. Pure.
+
+The store is inspected only after a backup and once a day. In between, the window grows only while the primary sees
+unbroken WAL in the same place as a good base backup. Without such evidence it stays as it was, so it is still reported
+during an outage, and never passes a gap.
+
+The functions read and return parts of the cluster's status. Its times are in UTC and have one format, so they are
+compared as text.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from matriarch.decide.restore.recovery_window import merge_periods
+from matriarch.decide.restore.wal_gaps import WalGap
+from matriarch.postgres.lsn import parse_lsn
+
+Status = Mapping[str, Any]
+
+GAP_GRACE = 90.0
+"""Seconds in which another instance may still archive a missing segment."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ContinuousWal:
+    """The newest run of archived WAL without a gap, from LSN `start` to `end`. Times are Unix timestamps."""
+
+    place: str
+    timeline: int
+    forks: tuple[tuple[int, int], ...]
+    """The earlier timelines, each with the LSN at which the history leaves it."""
+    start: int
+    end: int
+    missing: str
+    """The segment before `start`."""
+    started_at: float
+    """When the store received the first segment."""
+    until: float | None
+    """Every commit that was acknowledged before this time lies before `end`."""
+
+    def passes_through(self, base: Status) -> bool:
+        lsn = parse_lsn(base["lsn"])
+        return base["timeline"] == self.timeline or any(base["timeline"] == t and lsn <= at for t, at in self.forks)
+
+    def continues(self, base: Status) -> bool:
+        return self.passes_through(base) and self.start <= parse_lsn(base["lsn"])
+
+
+def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWal | None) -> dict[str, Any] | None:
+    """Return `status.recoveryWindow`, given its previous value and `status.backup.bases`."""
+    if not bases:
+        return None
+    backups, periods = bases.get("backups") or (), []
+    if previous and previous["place"] == bases["place"]:
+        periods += [(b["finishedAt"], previous["until"]) for b in backups if b["finishedAt"] >= previous["since"]]
+    if wal is not None and wal.place == bases["place"] and wal.until is not None:
+        until = _text(datetime.fromtimestamp(wal.until, UTC))
+        periods += [(b["finishedAt"], until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < wal.end]
+    if not (periods := [(since, until) for since, until in periods if since <= until]):
+        return None
+    since, until = max(sorted(periods), key=lambda period: period[1])
+    return {"store": bases["store"], "place": bases["place"], "since": since, "until": until}
+
+
+def next_gap(previous: Status | None, bases: Status | None, wal: ContinuousWal | None, now: datetime) -> Status | None:
+    """Return `status.recoveryGap`: why none of `status.backup.bases` leads to the newest archived WAL."""
+    if not bases or not (backups := bases.get("backups")):
+        return None
+    newest = backups[-1]
+    if wal is None or wal.place != bases["place"]:
+        return previous if previous and previous["after"] == newest["finishedAt"] else None
+    is_ahead = newest["timeline"] > wal.timeline  # the new timeline has no archived segment yet
+    if is_ahead or any(map(wal.continues, backups)) or now.timestamp() - wal.started_at < GAP_GRACE:
+        return None
+    on_history = wal.passes_through(newest)
+    lacking = f"{wal.missing} is missing." if on_history else f"no backup leads to timeline {wal.timeline}."
+    return {"after": newest["finishedAt"], "lacking": lacking}
+
+
+def current_gap(status: Status, bases: Status | None) -> WalGap | None:
+    """Return the gap that the primary reported, unless a base backup has been taken since."""
+    gap, backups = status.get("recoveryGap"), (bases or {}).get("backups")
+    if not gap or not backups or backups[-1]["finishedAt"] != gap["after"]:
+        return None
+    since = max((status.get("recoveryWindow") or {}).get("until", ""), gap["after"])
+    return WalGap(since=datetime.fromisoformat(since), until=None, lacking=gap["lacking"])
+
+
+def recovery_windows(status: Status) -> list[tuple[str, str]]:
+    """Return the periods to which the cluster can be recovered from its current archive, oldest first."""
+    backup, live = status.get("backup") or {}, status.get("recoveryWindow")
+    place = (backup.get("bases") or live or {}).get("place")
+    store: Status = next((each for each in backup.get("stores") or () if place and each.get("place") == place), {})
+    periods = [(each["since"], each["until"]) for each in (store.get("wal") or {}).get("windows") or ()]
+    if live and live["place"] == place:
+        # The store knows only when a segment arrived, which may be long after its last commit.
+        periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]
+        periods.append((live["since"], live["until"]))
+    merged = merge_periods((datetime.fromisoformat(since), datetime.fromisoformat(until)) for since, until in periods)
+    return [(_text(since), _text(until)) for since, until in merged]
+
+
+def archive_store(status: Status) -> str | None:
+    """Return the name of the store with the WAL archive, also while there is no primary."""
+    return (status.get("walArchive") or (status.get("backup") or {}).get("bases") or {}).get("store")
+
+
+def _text(time: datetime) -> str:
+    return f"{time:%Y-%m-%dT%H:%M:%SZ}"

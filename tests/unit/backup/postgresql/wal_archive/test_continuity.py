@@ -1,0 +1,73 @@
+"""The recovery window of a running cluster, from the primary's listing of the archive to the status."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from matriarch.backup.postgresql.wal_archive.continuity import ArchiveScan
+from matriarch.common.jsonclass import decode, encode
+from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window, recovery_windows
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.timeline import parse_history
+from tests.unit.support.archive_world import MemoryStore, named
+
+FAILOVER = parse_history(2, "1\t0/5000100\tno recovery target specified\n")
+PREVIOUS = {"store": "s3", "place": "here", "since": "1970-01-01T00:02:00Z", "until": "1970-01-01T00:03:00Z"}
+
+
+def minute(number):
+    return f"1970-01-01T00:{number:02}:00Z"
+
+
+def archive(store, segments):
+    """Store segments that are written as `timeline:number`."""
+    for segment in segments.split():
+        timeline, number = map(int, segment.split(":"))
+        store.put(named(segment_name(timeline, number * SEGMENT_SIZE)).key(encrypted=True), b"wal")
+    return store
+
+
+def bases(*segments, place="here"):
+    """The backup that ends in segment N finished in minute N."""
+    backups = [{"finishedAt": minute(n), "timeline": 1, "lsn": f"0/{n}000200"} for n in segments]
+    return {"store": "s3", "place": place, "backups": backups}
+
+
+@pytest.mark.parametrize(
+    ("segments", "history", "known", "window", "has_gap"),
+    [
+        pytest.param("1:2 1:3 1:4", (), bases(2, 4), (2, 9), False, id="continuous"),
+        pytest.param("1:2 1:3 1:5", (), bases(2), (2, 3), True, id="gap"),
+        pytest.param("1:2 1:3 1:5", (), bases(2, 5), (5, 9), False, id="backup after the gap"),
+        pytest.param("1:2 1:3 1:5", (), bases(2, 6), (2, 3), False, id="its WAL is not stored yet"),
+        pytest.param("1:2 1:3 1:4 2:5", FAILOVER, bases(2), (2, 9), False, id="failover"),
+        pytest.param("1:2 1:3 2:5", FAILOVER, bases(2), (2, 3), True, id="gap before a failover"),
+        pytest.param("1:2 1:3 1:4 1:5 2:6", FAILOVER, bases(2), (2, 3), True, id="segment of the abandoned branch"),
+        pytest.param("1:4 2:5 2:6", FAILOVER, bases(5), None, True, id="backup of the abandoned branch"),
+        pytest.param("1:2 1:3", (), bases(), None, False, id="no good backup"),
+        pytest.param("1:2 1:3", (), bases(2, place="other"), None, False, id="primary uses the old bucket"),
+        pytest.param("", (), bases(2), (2, 3), False, id="no report"),
+    ],
+)
+def test_the_window_grows_only_along_unbroken_wal(segments, history, known, window, has_gap):
+    wal = ArchiveScan(archive(MemoryStore(), segments), "here", history).advance({}, 540.0)
+    wal = wal and decode(ContinuousWal, encode(wal))
+    status = {"recoveryWindow": next_window(PREVIOUS, known, wal), "backup": {"bases": known}}
+    assert recovery_windows(status) == ([tuple(map(minute, window))] if window else [])
+    assert next_gap(None, known, wal, datetime.now(UTC)) is None
+    assert bool(next_gap(None, known, wal, datetime.now(UTC) + timedelta(minutes=2))) == has_gap
+
+
+def test_a_pending_or_filled_segment_is_no_gap():
+    store = archive(MemoryStore(), "1:2 1:4")
+    scan, third = ArchiveScan(store, "here", ()), segment_name(1, 3 * SEGMENT_SIZE)
+
+    def advance(pending):
+        wal = scan.advance(pending, 540.0)
+        return wal.start // SEGMENT_SIZE, wal.end // SEGMENT_SIZE, wal.until
+
+    assert advance({third: 541.0}) == (2, 3, 540.0)
+    assert advance({third: 100.0}) == (2, 3, None)
+    assert advance({}) == (4, 5, 540.0)
+    archive(store, "1:3 1:5")
+    assert advance({}) == (2, 6, 540.0)

@@ -1,0 +1,168 @@
+"""One table of damaged stores goes through every command, route, condition and metric that reports backup health."""
+
+import asyncio
+import json
+import os
+import time
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from typer.testing import CliRunner
+
+from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store
+from matriarch.cli.doctor.backups import check_backups
+from matriarch.cli.kubernetes.cluster import render_backups, render_status
+from matriarch.cli.kubernetes.doctor import backup_facts
+from matriarch.cli.main import app
+from matriarch.cli.serve.backend import LocalBackend
+from matriarch.cli.serve.settings import BackupPolicy, Settings
+from matriarch.controller.backup.reconcile import reconcile_cluster_backups
+from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.queue import Key
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.jobs.result import Result
+from matriarch.repository import expire
+from matriarch.repository.manifest_body import Lineage
+from matriarch.repository.spec import LocalStore, Retention, StoreSpec
+from matriarch.web import responses
+from matriarch.web.backend import Selection
+from matriarch.web.kubernetes.recovery import recovery
+from tests.unit.support import backups_namespace as kubernetes
+from tests.unit.support.predecessors import PHYSICAL
+from tests.unit.support.stored_backups import KEY, add, fail_check, ids, store
+
+__all__ = ["store"]
+
+
+@dataclass(frozen=True)
+class Case:
+    """Damage to a store with the backups `old`, `full` and `newest`, the last being an increment on `full`."""
+
+    damage: str
+    of: str = "newest"
+    good: tuple[str, ...] = ("old", "full")
+    is_healthy: bool = False
+
+
+ALL = ("old", "full", "newest")
+CASES = [
+    Case("none", good=ALL, is_healthy=True),
+    Case("deleted data"),
+    Case("truncated data"),
+    Case("changed bytes"),
+    Case("failed drill"),
+    Case("bad pages"),
+    Case("damaged manifest"),
+    Case("deleted data", of="full", good=("old",)),
+    Case("failed drill", of="full", good=("old",)),
+    Case("deleted manifest", of="full", good=("old",)),
+    Case("changed bytes", of="old", good=("full", "newest"), is_healthy=True),
+    Case("missing WAL", good=ALL),
+]
+
+
+def run(*arguments):
+    result = CliRunner().invoke(app, [*arguments, "--json"], env={"BACKUP_ENCRYPTION_KEY": (b"k" * 32).hex()})
+    assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
+    return result.exit_code, json.loads(result.stdout or "null")
+
+
+def fill(store, root: Path, case):
+    made = {name: add(store, age, kind="physical", physical=PHYSICAL) for name, age in (("old", 0.3), ("full", 0.2))}
+    full = made["full"]
+    link = Lineage(type="incremental", parent=full.body.id, parent_sha256=full.sha256, full=full.body.id, increments=1)
+    pages = "suspect" if case.damage == "bad pages" else "passed"
+    made["newest"] = add(store, 0.1, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
+    for number in (2, 4) if case.damage == "missing WAL" else (2, 3, 4):
+        store.put(key := f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
+        os.utime(root / key, (time.time() - 3600 + 60 * number,) * 2)
+    victim = made[case.of]
+    data = root / victim.body.object.path
+    match case.damage:
+        case "deleted data":
+            data.unlink()
+        case "truncated data":
+            data.write_bytes(data.read_bytes()[:-1])
+        case "changed bytes":
+            data.write_bytes(data.read_bytes()[:-4] + b"oops")
+            assert run("verify", "--store", str(root), "--backup", victim.body.id)[0] != 0
+        case "failed drill":
+            fail_check(store, victim, Depth.DRILL)
+        case "damaged manifest":
+            (root / victim.key).write_bytes(b"{")
+        case "deleted manifest":
+            (root / victim.key).unlink()
+    return made
+
+
+async def serve(root):
+    settings = Settings("", StoreSpec(local=LocalStore(path=str(root))), BackupPolicy(cron=None, keys=(KEY,)))
+    database = Mock()
+    database.name = "orders"
+    backend = LocalBackend(settings, database, Mock())
+    return await backend.backup_health(Selection()), await backend.backups(Selection(), 10)
+
+
+async def operate(store, made):
+    """Run the maintenance Job that the controller asks for on the store. Return the cluster and its Backups."""
+    resources = []
+    for number, manifest in enumerate(made.values()):
+        body = manifest.body
+        status = {"id": body.id, "manifestSha256": manifest.sha256, "finishedAt": f"{body.finished[:19]}Z"}
+        resources.append(kubernetes.backup(3 - number, of=None, physical={"pages": body.physical.pages}, **status))
+        resources[-1]["spec"]["method"] = "physical"
+    cluster = kubernetes.cluster(walArchive={})
+    namespace, status = kubernetes.Namespace(cluster, *resources), cluster["status"]
+    env = namespace.env()
+    env.now = lambda: datetime.now(UTC)
+    for step in range(3):
+        await reconcile_cluster_backups(Key("ClusterBackups", "prod", "orders"), env)
+        cluster["status"] |= status
+        if step == 0:
+            found = maintain_store(store, (KEY,), namespace.task().tend)
+            namespace.end_job(Result(ok=True, task="tend", reason="Completed", message="", tend=found))
+    return cluster, resources
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.damage} of {case.of}")
+def test_all_reports_agree(store, tmp_path, monkeypatch, case):
+    monkeypatch.setattr(METRICS, "clusters", {})
+    root, now = tmp_path / "store", datetime.now(UTC)
+    made = fill(store, root, case)
+    listing_code, listing = run("backups", "--store", str(root))
+    _, verified = run("verify", "--store", str(root), "--recovery")
+    served_health, served = asyncio.run(serve(root))
+    cluster, resources = asyncio.run(operate(store, made))
+    gauges = METRICS.clusters["prod", "orders"]
+
+    good = {
+        "backups --store": {b["id"] for b in listing["backups"] if b["state"].startswith("complete")},
+        "verify --recovery": {r["backup"] for r in verified["reaches"] if r["good"]},
+        "serve": {b["id"] for b in served["backups"] if not b["defect"]},
+        "backups NAME": {b["status"]["id"] for b in resources if "Complete" in render_backups([b])},
+        "REST": {b["id"] for b in responses.backups(resources, [], [], 10)["backups"] if not b["defect"]},
+    }
+    assert good == {report: {made[name].body.id for name in case.good} for report in good}
+    assert (listing_code == 0) == (case.damage == "none")
+
+    healthy = {
+        "doctor --store": run("doctor", "backups", "--store", str(root))[0] == 0,
+        "serve": served_health["healthy"],
+        "status NAME": "NOT OK" not in render_status(cluster, now),
+        "doctor NAME": all(c.status != "fail" for c in check_backups(backup_facts(cluster, resources, now))),
+        "REST": responses.health(cluster, [], now)["healthy"],
+        "alert": not gauges["matriarch_backup_unhealthy"],
+    }
+    assert healthy == dict.fromkeys(healthy, case.is_healthy)
+
+    (window,) = verified["windows"]
+    assert window["from"][:19] == made[case.good[0]].body.finished[:19]
+    assert listing["recovery"]["windows"] == [window]
+    assert recovery(cluster, resources, [], [])["windows"] == [{"start": window["from"], "end": window["to"]}]
+    assert f"{window['from']} to {window['to']}" in render_status(cluster, now)
+
+    expire.retain(store, (KEY,), Retention(count=1), None)
+    assert made[case.good[-1]].body.id in ids(store)
