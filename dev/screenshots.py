@@ -77,7 +77,7 @@ def sample_cluster(ground: cluster.Ground) -> Iterator[Cluster]:
         orders.wait_ready(timeout=240)
         say("loading CodePal")
         orders.database().run(load_codepal, timeout=180)
-        nightly = {"cluster": "orders", "cron": "0 2 * * *", "method": "physical"}
+        nightly = {"cluster": "orders", "cron": "0 2 * * *", "immediate": False, "method": "physical"}
         files = {f"{file.name}.sql": file.sql for file in schema.migrations()}
         kubectl.apply(
             resource("BackupSchedule", "nightly", nightly),

@@ -76,6 +76,8 @@ def plan(
         monthly=rules.monthly,
         yearly=rules.yearly,
         schedule=rules.schedule,
+        store_days=rules.store_days,
+        schedules=rules.schedules,
         window=None if rules.window_days is None else timedelta(days=rules.window_days),
         asked=None if rules.asked is None else names.parse_timestamp(rules.asked),
     )

@@ -145,6 +145,8 @@ class Retention:
     monthly: int | None = None
     yearly: int | None = None
     schedule: str | None = None  # apply only to this schedule's backups; None means all in the store
+    store_days: int | None = field(default=None, metadata=LEFT_OUT)  # maximum age of the backups without a schedule
+    schedules: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # with store_days: the schedules that exist
     pinned: tuple[str, ...] = ()  # backup IDs or Backup names that are always kept
     verified: tuple[str, ...] = ()  # IDs of backups that a restore has verified
     unrestorable: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # IDs of backups that failed to restore

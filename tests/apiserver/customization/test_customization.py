@@ -274,7 +274,7 @@ async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(worl
 async def test_schedules_pause_during_hibernation(world: World) -> None:
     await world.cluster(hibernate=True, objectives={"rpo": "1h"})
     await world.credentials()
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
+    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
     world.env.ahead[0] = 3 * 86400
     assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
     await world.look_backups("orders")

@@ -19,7 +19,7 @@ HOUR = 3600.0
 
 async def hourly(world: World, **spec: object) -> Object:
     """A schedule whose first time has come."""
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", **spec})
+    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
     schedule = await world.look("BackupSchedule", "hourly")
     assert await world.kube.list("Backup", world.namespace) == [], "a backup before the first time"
     await to(world, schedule["status"]["nextRun"])
@@ -220,3 +220,17 @@ async def test_a_schedule_of_a_cluster_that_does_not_exist_is_seen(world: World)
     assert condition(schedule, "Ready") == ("True", "Scheduled")
     assert METRICS.schedules[place]["matriarch_backup_schedule_stalled"] == 0
     assert len(await world.kube.list("Backup", world.namespace)) == 1
+
+
+@pytest.mark.core
+async def test_only_the_first_active_schedule_backs_up_at_once(world: World) -> None:
+    await world.credentials()
+    await world.cluster()
+    for name, suspend in (("suspended", True), ("first", False), ("second", False)):
+        await world.make("BackupSchedule", name, {"cluster": "orders", "cron": "7 3 1 7 *", "suspend": suspend})
+        await world.look("BackupSchedule", name)
+    (backup,) = await world.kube.list("Backup", world.namespace)
+    assert backup["metadata"]["labels"]["matriarch.dev/schedule"] == "first"
+    await world.kube.delete("Backup", world.namespace, backup["metadata"]["name"])
+    await world.look("BackupSchedule", "first")
+    assert await world.kube.list("Backup", world.namespace) == []

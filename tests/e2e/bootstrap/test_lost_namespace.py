@@ -102,7 +102,11 @@ def test_the_same_manifests_bring_the_data_back(ground: Ground, shop: Cluster) -
         credentials,
         core_object("ConfigMap", "schema", data=SCHEMA),
         cluster_manifest("shop", instances=2, backup=backup, bootstrap={"fromStore": "IfPresent"}),
-        resource("BackupSchedule", "yearly", {"cluster": "shop", "cron": "7 3 1 7 *", "method": "physical"}),
+        resource(
+            "BackupSchedule",
+            "yearly",
+            {"cluster": "shop", "cron": "7 3 1 7 *", "immediate": False, "method": "physical"},
+        ),
         *DEPENDANTS,
     ]
     kubectl.apply(key, *manifests, namespace=namespace)

@@ -133,7 +133,10 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     cluster.wait_ready(timeout=60)
     assert pods() == before
 
-    kubectl.apply(resource("BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 1 1 *"}), namespace=namespace)
+    kubectl.apply(
+        resource("BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 1 1 *", "immediate": False}),
+        namespace=namespace,
+    )
     cluster.database().execute("INSERT INTO t VALUES (1001)")
     cluster.patch({"hibernate": True})
     wait_condition(cluster, "Hibernated", "Hibernated", timeout=150)

@@ -75,7 +75,7 @@ def test_a_cluster_syncs_without_drift_and_keeps_its_data_when_pruned(
     kubectl.apply(secret, namespace=namespace)
     stores = [s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])]
     shop = cluster_manifest("shop", instances=2, backup={"stores": stores}, parameters={"random_page_cost": 1.1})
-    schedule = resource("BackupSchedule", "nightly", {"cluster": "shop", "cron": "@daily"})
+    schedule = resource("BackupSchedule", "nightly", {"cluster": "shop", "cron": "@daily", "immediate": False})
     other = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "other"}}
     cluster = Cluster(kubectl, namespace, "shop")
 

@@ -58,6 +58,7 @@ spec:
   cluster: shop
   method: physical
   cron: 0 1 * * *
+  immediate: false
   drill:
     cron: 0 5 * * 0
     queries: [{name: users, sql: SELECT count(*) FROM public."User", expect: "12"}]

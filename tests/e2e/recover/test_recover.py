@@ -127,7 +127,9 @@ def shop(ground: dev_cluster.Ground, kubectl: Kubectl, shop_namespace: str) -> S
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
-    schedule = resource("BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 29 2 *", "method": "physical"})
+    schedule = resource(
+        "BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 29 2 *", "immediate": False, "method": "physical"}
+    )
     kubectl.apply(secret, schedule, namespace=shop_namespace)
     cluster = Cluster(kubectl, shop_namespace, "shop")
     cluster.apply(

@@ -36,6 +36,10 @@ class Retention(Model):
     """Like `daily`, by month."""
     yearly: Annotated[int, Field(ge=1, le=100)] | None = None
     """Like `daily`, by year."""
+    store_days: Annotated[int, Field(ge=1, le=36_500)] | None = None
+    """Maximum age of the cluster's other backups in this store: manual ones, those before deploys and restores, those
+    of deleted schedules, and the newest verified one. If unset, they never expire.
+    """
     grace_hours: Annotated[int, Field(ge=0, le=8760)] | None = None
     """Hours that an expired backup is listed in the status before a retention run deletes it. Defaults to 0."""
     dry_run: bool | None = None
@@ -64,6 +68,8 @@ class BackupScheduleSpec(Model):
     """Time zone, such as `Europe/Berlin`. Defaults to `UTC`."""
     suspend: bool | None = None
     """Suspends new backups. Running ones continue."""
+    immediate: bool | None = None
+    """Takes the first backup at once if the cluster has none. Defaults to true. Ignored for writers and shards."""
     method: Literal["logical", "physical"] | None = None
     """`logical` (default) dumps SQL. `physical` copies data files and suits large databases."""
     format: Format | None = None

@@ -6,11 +6,15 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from matriarch.api.backup.schedule import BackupScheduleSpec
+from matriarch.api.cluster.defaults import RETENTION_DAYS, retention
 from matriarch.common.progress import size
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.jobs.status import JobStatus
+from matriarch.controller.schedule.cron import kept_days
+from matriarch.decide.backup.retention import DAYS_AT_LEAST
 from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import JobState
@@ -138,6 +142,9 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
                 failures=int(entry.get("failures") or 0),
                 error=entry.get("error") or "",
                 outcome=_outcome(wal),
+                oldest_backup=parse_time(wal.get("oldestBackupAt")),
+                needed_days=_needed_days(context, wanted.window_days),
+                holder=_holder(context, wal),
             )
         )
         found.append(Condition("WalExpiry", status, reason, message[:4096]))
@@ -146,6 +153,27 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
         elif (gaps := _archive_gaps(wal)) is not None:
             found.append(wal_gaps.condition(gaps))
     return found
+
+
+def _needed_days(context: BackupContext, window_days: int) -> int:
+    """The backup at the start of the window is up to twice as old as the window."""
+    specs = [BackupScheduleSpec.model_validate(schedule["spec"]) for schedule in context.schedules]
+    rules = [kept_days(spec, context.now, least_count=DAYS_AT_LEAST) for spec in specs if spec.method == "physical"]
+    return max(RETENTION_DAYS, 2 * window_days, *rules, *(retention(spec).store_days or 0 for spec in specs))
+
+
+def _holder(context: BackupContext, wal: Mapping[str, Any]) -> str:
+    if (schedule := wal.get("oldestBackupSchedule")) is None:
+        why = "belongs to no schedule"
+    elif any(each["metadata"]["name"] == schedule for each in context.schedules):
+        why = f"is pinned or was the last to be verified, or the retention of BackupSchedule {schedule} is on hold"
+    else:
+        why = f"belongs to BackupSchedule {schedule}, which no longer exists"
+    return (
+        f"{size(wal.get('keptBytes') or 0)} of WAL are kept for {wal.get('keptFor')}. The oldest physical backup, "
+        f"from {wal.get('oldestBackupAt')}, {why}. Set retention.storeDays on a physical BackupSchedule, or run "
+        "`matriarch delete-backup`."
+    )
 
 
 def _archive_gaps(wal: Mapping[str, Any]) -> list[WalGap] | str | None:

@@ -14,9 +14,11 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
+from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
 from matriarch.controller.backup.status import parse_time
+from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.cron import NEVER, Fires
 
 MACROS = {
@@ -184,3 +186,18 @@ def counts_from(schedule: BackupSchedule, now: datetime) -> datetime:
     return max(
         [made, *(t for t in (changed_at(schedule, now), resumed_at(schedule, now)) if t is not None and t <= now)]
     )
+
+
+def kept_days(spec: BackupScheduleSpec, now: datetime, *, least_count: int = 0) -> int:
+    """Estimate for how many days a backup must be kept.
+
+    This is the span of the retention rules plus the span of one chain, because a full backup stays as long as its last
+    incremental backup.
+    """
+    rules, zone = defaults.retention(spec), spec.time_zone or "UTC"
+    increments = 0 if spec.incremental is None else spec.incremental.max_increments or MAX_INCREMENTS
+    try:
+        by_count, chain = (days_of(n, spec.cron, zone, now) for n in (max(rules.count or 0, least_count), increments))
+    except Refused:
+        by_count = chain = 0  # an invalid cron expression is reported elsewhere
+    return max(defaults.kept_days(rules), by_count) + chain

@@ -7,21 +7,23 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
-from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
+from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
-from matriarch.controller.backup import store
+from matriarch.controller.backup import base_backup, store
 from matriarch.controller.backup.context import (
     OF_CLUSTER,
     BackupContext,
     cluster_store_location,
     creation_time,
     gather,
+    is_finished,
     is_pinned,
 )
 from matriarch.controller.backup.job import SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.backup.restorability import record_attempt
 from matriarch.controller.backup.status import parse_time, rfc3339
+from matriarch.controller.bootstrap.state import is_searching
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import clean_up
 from matriarch.controller.metrics.registry import METRICS
@@ -32,7 +34,6 @@ from matriarch.controller.schedule import drill as schedule_drill
 from matriarch.controller.schedule import retention as schedule_retention
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.controller.topology import schedules as member_schedules
-from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
 from matriarch.decide.backup.schedule import (
     CLUSTER_LOOK,
@@ -190,22 +191,26 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
         keep_complete=(spec.history.successful if spec.history else None) or defaults.HISTORY_SUCCESSFUL,
         keep_failed=_or(spec.history.failed if spec.history else None, defaults.HISTORY_FAILED),
         retention_run=retention.run,
+        wants_first=_wants_first_backup(schedule, context),
+        has_data=_has_data(context),
+        other_backups={
+            b["status"]["id"]: b["metadata"]["name"]
+            for b in context.backups
+            if not _is_of(b, schedule.metadata.name) and "id" in (b.get("status") or {})
+        },
     )
 
 
-def _kept_days(spec: BackupScheduleSpec, now: datetime) -> int:
-    """Estimate for how many days a backup must be kept.
+def _wants_first_backup(schedule: BackupSchedule, context: BackupContext) -> bool:
+    """Restored data gets its first backup from `base_backup`."""
+    is_topology = context.has_members or member_schedules.SCHEDULE_OF in schedule.metadata.labels
+    return schedule.spec.immediate is not False and not (is_topology or context.own or base_backup.is_missing(context))
 
-    This is the span of the retention rules plus the span of one chain, because a full backup stays as long as its last
-    incremental backup.
-    """
-    rules, zone = defaults.retention(spec), spec.time_zone or "UTC"
-    increments = 0 if spec.incremental is None else spec.incremental.max_increments or MAX_INCREMENTS
-    try:
-        by_count, chain = (cron.days_of(n, spec.cron, zone, now) for n in (rules.count or 0, increments))
-    except Refused:
-        by_count = chain = 0  # an invalid cron expression is reported elsewhere
-    return max(defaults.kept_days(rules), by_count) + chain
+
+def _has_data(context: BackupContext) -> bool:
+    if context.cluster is None or is_searching(context.cluster):
+        return False
+    return base_backup.can_start(context) and all(map(is_finished, context.restores))
 
 
 def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
@@ -315,7 +320,7 @@ async def _report(
         )
     if (place := cluster_store_location(context, schedule.spec.store)) is not None:
         locks = place.store.s3 is not None and place.store.s3.object_lock is not None
-        days = _kept_days(schedule.spec, context.now) if locks else 0
+        days = cron.kept_days(schedule.spec, context.now) if locks else 0
         if advice := store.lock_advice(place.store, days, "retention"):
             wanted.append(Condition("Advice", "True", "ReviewSpec", advice))
     runs = [

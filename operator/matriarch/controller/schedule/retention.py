@@ -101,7 +101,7 @@ def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, 
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
     wanted = encode(_rules(schedule, context, place, doubt))
-    return any(given.get(key) != value for key, value in wanted.items() if key not in ("asked", "expected"))
+    return any(given.get(key) != wanted.get(key) for key in {*given, *wanted} - {"asked", "expected"})
 
 
 async def _waits(job_status: JobStatus, after: str, context: BackupContext, env: Env) -> str:
@@ -154,6 +154,8 @@ def _rules(
         grace_hours=rules.grace_hours or 0,
         dry_run=bool(rules.dry_run or doubt),  # a dry run still cleans up killed backups and lists what would expire
         schedule=schedule.metadata.name,
+        store_days=rules.store_days,
+        schedules=tuple(sorted(s["metadata"]["name"] for s in context.schedules)) if rules.store_days else (),
         unrestorable=tuple(b["status"]["id"] for b in context.backups if is_unrestorable(b) and can_attempt_restore(b)),
         verified=context.proven,
         pinned=(*_pinned(context), *_in_use(schedule, context), *context.read),

@@ -77,6 +77,9 @@ class RetentionPolicy:
     yearly: int | None = None
     schedule: str | None = None
     """Only this schedule's backups are counted and may be deleted. If None, the policy covers all backups."""
+    store_days: int | None = None
+    """If set, backups that none of `schedules` made expire at this age, and so does the newest verified one."""
+    schedules: tuple[str, ...] = ()
     window: timedelta | None = None
     """How far back point-in-time recovery must reach.
 
@@ -140,15 +143,22 @@ def _apply_rules(backups: Iterable[BackupFact], policy: RetentionPolicy, now: da
     def keep(backup: BackupFact, why: str) -> None:
         reasons.setdefault(backup.id, []).append(why)
 
+    def is_too_old(backup: BackupFact) -> bool:
+        return policy.store_days is not None and now - backup.finished > timedelta(days=policy.store_days)
+
     keep(counted[0], "newest good")
+    if policy.store_days is not None:  # this schedule may take only logical backups, or back up an emptied database
+        usable = [b for b in newest_first if b.good and b.opened and b.tables != 0]
+        for b in [*usable[:1], *[b for b in usable if b.physical][:1]]:
+            keep(b, "newest good of its kind in the store")
     if (last_made := max(counted, key=lambda b: b.sequence)).sequence > counted[0].sequence:
         keep(last_made, "taken last, despite its timestamp")
     for b in newest_first:
-        if policy.schedule is not None and b.schedule != policy.schedule:
+        if policy.schedule not in (None, b.schedule) and (b.schedule in policy.schedules or not is_too_old(b)):
             keep(b, "not from this schedule")
         if b.pinned:
             keep(b, "pinned")
-    if newest_verified := next((b for b in good if b.verified), None):
+    if newest_verified := next((b for b in good if b.verified and not is_too_old(b)), None):
         keep(newest_verified, "newest verified by a restore")
     if policy.days is not None:
         for b in ours:  # a suspect backup is kept just as long, for investigation

@@ -6,7 +6,8 @@ idempotent.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
@@ -17,6 +18,7 @@ CLUSTER_WITHIN = timedelta(minutes=5)
 """How long the cluster may be missing. GitOps tools apply a whole folder at once, and may create the schedule first."""
 
 CLUSTER_LOOK = timedelta(minutes=1)
+FIRST_BACKUP_POLL = timedelta(seconds=15)
 
 
 class RunPhase(StrEnum):
@@ -75,6 +77,12 @@ class ScheduleFacts(CronFacts):
     retention_run: RetentionRun | None
     hibernated: bool = False
     """Whether the schedule is suspended because its cluster hibernates."""
+    wants_first: bool = False
+    """Whether the cluster has no backup, and the first one should not wait for the scheduled time."""
+    has_data: bool = False
+    """Whether the cluster is running, and no restore is about to fill it."""
+    other_backups: Mapping[str, str] = field(default_factory=dict)
+    """The names of the cluster's other Backups, by ID. Retention for the whole store may delete them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +118,9 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     seen = [run.scheduled for run in runs]
     cron = plan_cron(facts, after=(min(facts.created, facts.now), *seen), catch_up=facts.catch_up)
     create = cron.due if facts.missing is None and (facts.overlap or not active) else None
+    is_first = facts.wants_first and cron.next_run is not None and facts.last_run is None and not active
+    if create is None and is_first and facts.has_data:
+        create = min(facts.created, facts.now)
     if facts.last_run is not None:
         seen.append(facts.last_run)
     if create is not None:
@@ -117,6 +128,8 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     next_run, requeue = cron.next_run, cron.requeue
     if requeue is not None and facts.missing is not None:
         requeue = min(requeue, CLUSTER_LOOK)
+    elif requeue is not None and is_first and create is None:
+        requeue = min(requeue, FIRST_BACKUP_POLL)
     return SchedulePlan(
         verdict=_verdict(facts, runs, next_run),
         create=create,
@@ -149,7 +162,8 @@ def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:
     failed = [run for run in failed if not run.unrestorable]
     newest_failed = bool(failed) and [run for run in runs if run.phase is not RunPhase.ACTIVE][-1] is failed[-1]
     over += failed[: max(0, len(failed) - max(facts.keep_failed, int(newest_failed)))]
-    return tuple(run.name for run in sorted(over, key=lambda run: (run.scheduled, run.name)))
+    others = sorted(name for backup_id, name in facts.other_backups.items() if backup_id in gone)
+    return (*(run.name for run in sorted(over, key=lambda run: (run.scheduled, run.name))), *others)
 
 
 def _retention_after(facts: ScheduleFacts, runs: list[Run]) -> str | None:

@@ -17,6 +17,8 @@ FIRST_PAUSE = timedelta(minutes=15)
 LONGEST_PAUSE = timedelta(hours=6)
 FROZEN_LONG = timedelta(days=3)
 """Freezing expiry is the normal response to a doubt. After this long, the cause needs manual investigation."""
+HELD_LONG = timedelta(days=14)
+"""How much older than any retention rule requires a backup may be, before the WAL that it retains is reported."""
 FAILED_OFTEN = 3
 GAP_AGAIN = timedelta(hours=1)
 """The interval between runs while WAL is missing after the newest backup. A returning instance may still archive it."""
@@ -85,6 +87,11 @@ class Expiry:
     error: str = ""
     outcome: str = ""
     """A sentence that describes what the newest run found."""
+    oldest_backup: datetime | None = None
+    needed_days: int = 0
+    """How old the recovery window and the schedules' rules let a physical backup become."""
+    holder: str = ""
+    """Sentences on the oldest physical backup: the WAL that it retains, why it stays, and what to do."""
 
 
 def expiry_verdict(e: Expiry) -> tuple[Literal["True", "False", "Unknown"], str, str]:
@@ -100,4 +107,6 @@ def expiry_verdict(e: Expiry) -> tuple[Literal["True", "False", "Unknown"], str,
         return "True", "Waiting", e.frozen
     if not e.automatic:
         return "True", "ByHand", f"spec.backup.walArchive.expiry is Manual, so nothing is deleted. {e.outcome}"
+    if e.oldest_backup is not None and e.now - e.oldest_backup > timedelta(days=e.needed_days) + HELD_LONG:
+        return "False", "HeldByOldBackup", e.holder
     return "True", "Expiring", e.outcome

@@ -47,6 +47,12 @@ def test_only_what_lies_below_every_backup_goes_oldest_first() -> None:
     assert (found.gone, found.frozen) == (names(segment(1, 1), segment(1, 2)), None)
 
 
+@pytest.mark.parametrize("starts", [(2, 4), (4, 2), (2, 7)])
+def test_the_oldest_backup_in_another_store_keeps_its_wal(starts: tuple[int, ...]) -> None:
+    files, elsewhere = [segment(1, n) for n in range(1, 8)], tuple(n * SEGMENT_SIZE + 40 for n in starts)
+    assert plan_wal(archive(*files, backups=(backup(1, 6),), elsewhere=elsewhere), None).gone == names(segment(1, 1))
+
+
 def test_parents_go_up_to_the_backup_s_own_start_and_its_history_stays() -> None:
     files = [segment(1, 1), segment(1, 2), segment(2, 2), segment(2, 3), segment(3, 3), history(2), history(3)]
     files += [segment(1, 9)]  # the end of a line that was left: somebody may still want to look at it
