@@ -25,6 +25,7 @@ from matriarch.controller.queue import Key
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.result import Result
 from matriarch.repository import expire
+from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.web import responses
@@ -32,9 +33,12 @@ from matriarch.web.backend import Selection
 from matriarch.web.kubernetes.recovery import recovery
 from tests.unit.support import backups_namespace as kubernetes
 from tests.unit.support.predecessors import PHYSICAL
-from tests.unit.support.stored_backups import KEY, add, fail_check, ids, store
+from tests.unit.support.stored_backups import add, fail_check, ids, store
 
 __all__ = ["store"]
+
+KEY_BYTES = os.urandom(32)
+KEY = Kek.of(KEY_BYTES)
 
 
 @dataclass(frozen=True)
@@ -52,30 +56,31 @@ CASES = [
     Case("none", good=ALL, is_healthy=True),
     Case("deleted data"),
     Case("truncated data"),
-    Case("changed bytes"),
+    Case("failed verification"),
     Case("failed drill"),
     Case("bad pages"),
     Case("damaged manifest"),
     Case("deleted data", of="full", good=("old",)),
     Case("failed drill", of="full", good=("old",)),
     Case("deleted manifest", of="full", good=("old",)),
-    Case("changed bytes", of="old", good=("full", "newest"), is_healthy=True),
+    Case("failed verification", of="old", good=("full", "newest"), is_healthy=True),
     Case("missing WAL", good=ALL),
 ]
 
 
 def run(*arguments):
-    result = CliRunner().invoke(app, [*arguments, "--json"], env={"BACKUP_ENCRYPTION_KEY": (b"k" * 32).hex()})
+    result = CliRunner().invoke(app, [*arguments, "-o", "json"], env={"BACKUP_ENCRYPTION_KEY": KEY_BYTES.hex()})
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
+    print(result.stderr)
     return result.exit_code, json.loads(result.stdout or "null")
 
 
 def fill(store, root: Path, case):
-    made = {name: add(store, age, kind="physical", physical=PHYSICAL) for name, age in (("old", 0.3), ("full", 0.2))}
+    made = {name: add(store, age, key=KEY, kind="physical", physical=PHYSICAL) for name, age in (("old", 0.3), ("full", 0.2))}
     full = made["full"]
     link = Lineage(type="incremental", parent=full.body.id, parent_sha256=full.sha256, full=full.body.id, increments=1)
     pages = "suspect" if case.damage == "bad pages" else "passed"
-    made["newest"] = add(store, 0.1, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
+    made["newest"] = add(store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
     for number in (2, 4) if case.damage == "missing WAL" else (2, 3, 4):
         store.put(key := f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
         os.utime(root / key, (time.time() - 3600 + 60 * number,) * 2)
@@ -86,9 +91,8 @@ def fill(store, root: Path, case):
             data.unlink()
         case "truncated data":
             data.write_bytes(data.read_bytes()[:-1])
-        case "changed bytes":
-            data.write_bytes(data.read_bytes()[:-4] + b"oops")
-            assert run("verify", "--store", str(root), "--backup", victim.body.id)[0] != 0
+        case "failed verification":
+            fail_check(store, victim)
         case "failed drill":
             fail_check(store, victim, Depth.DRILL)
         case "damaged manifest":
@@ -152,7 +156,7 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
         "doctor --store": run("doctor", "backups", "--store", str(root))[0] == 0,
         "serve": served_health["healthy"],
         "status NAME": "NOT OK" not in render_status(cluster, now),
-        "doctor NAME": all(c.status != "fail" for c in check_backups(backup_facts(cluster, resources, now))),
+        "doctor NAME": all(c.result != "fail" for c in check_backups(backup_facts(cluster, resources, now))),
         "REST": responses.health(cluster, [], now)["healthy"],
         "alert": not gauges["matriarch_backup_unhealthy"],
     }
@@ -166,3 +170,13 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
 
     expire.retain(store, (KEY,), Retention(count=1), None)
     assert made[case.good[-1]].body.id in ids(store)
+
+
+def test_serve_reports_what_verify_has_found(store, tmp_path):
+    root = tmp_path / "store"
+    backup = add(store, 0, key=KEY).body
+    data = root / backup.object.path
+    for content, is_intact in ((data.read_bytes()[:-4] + b"oops", False), (data.read_bytes(), True)):
+        data.write_bytes(content)
+        assert (run("verify", "--store", str(root), "--backup", backup.id)[0] == 0) == is_intact
+        assert asyncio.run(serve(root))[0]["healthy"] == is_intact
