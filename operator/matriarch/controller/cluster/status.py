@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import zlib
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -223,7 +224,7 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     return without_none(found) or None
 
 
-def _continuous_wal(answer: Object | None) -> recoverable.ContinuousWal | None:
+def _continuous_wal(answer: Mapping[str, Any] | None) -> recoverable.ContinuousWal | None:
     try:
         report = ((answer or {}).get("archive") or {}).get("continuous")
         return decode(recoverable.ContinuousWal, report) if report else None

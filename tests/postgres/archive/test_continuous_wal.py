@@ -1,0 +1,34 @@
+"""A real archiver reports the unbroken WAL that the recovery window rests on."""
+
+import json
+import time
+
+from matriarch.common.jsonclass import decode
+from matriarch.decide.backup.recoverable import ContinuousWal
+from matriarch.postgres.lsn import parse_lsn
+from tests.postgres.archive.archivebed import Archiver, archiving, wait
+from tests.postgres.backup.bed import Postgres
+
+
+def test_the_reported_time_follows_the_archived_commits(place, store):
+    server = Postgres(place / "p").create()
+    server.stop()
+    archiver = Archiver.create(place / "a", store, server.folder / "data")
+    archiving(server, archiver)
+    server.start()
+    try:
+        archiver.start()
+        before = time.time()
+        server.sql("SELECT pg_sleep(0.1)", "CREATE TABLE archived ()", "SELECT pg_switch_wal()")
+        flushed, after = parse_lsn(server.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0]), time.time()
+
+        def report():
+            return json.loads(archiver.ask(f"status leads 1 {flushed}"))["continuous"] or {}
+
+        wait(lambda: report().get("until"), "a recoverable time", within=20)
+        wal = decode(ContinuousWal, report())
+        assert before <= wal.until <= after
+        assert wal.place == archiver.store.address + (f" at {store.s3.endpoint}" if store.s3 else "")
+    finally:
+        archiver.stop()
+        server.stop()
