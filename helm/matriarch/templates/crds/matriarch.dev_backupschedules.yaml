@@ -135,6 +135,10 @@ spec:
                 suspend:
                   description: Suspends new backups. Running ones continue.
                   type: boolean
+                immediate:
+                  description: Takes the first backup at once if the cluster has none. Defaults to true. Ignored for writers
+                    and shards.
+                  type: boolean
                 method:
                   description: '`logical` (default) dumps SQL. `physical` copies data files and suits large databases.'
                   enum:
@@ -213,6 +217,12 @@ spec:
                     yearly:
                       description: Like `daily`, by year.
                       maximum: 100
+                      minimum: 1
+                      type: integer
+                    storeDays:
+                      description: 'Maximum age of the cluster''s other backups in this store: manual ones, those before deploys
+                        and restores, those of deleted schedules, and the newest verified one. If unset, they never expire.'
+                      maximum: 36500
                       minimum: 1
                       type: integer
                     graceHours:

@@ -3753,6 +3753,57 @@ spec:
                               gapsUnknown:
                                 description: Why the gaps are unknown.
                                 type: string
+                              checkedAt:
+                                format: date-time
+                                type: string
+                              windows:
+                                description: The newest recoverable periods at `checkedAt`, by the upload times of their WAL.
+                                maxItems: 4
+                                type: array
+                                x-kubernetes-list-type: atomic
+                                items:
+                                  description: A period to which the cluster can be recovered.
+                                  required:
+                                    - since
+                                    - until
+                                  type: object
+                                  properties:
+                                    since:
+                                      format: date-time
+                                      type: string
+                                    until:
+                                      format: date-time
+                                      type: string
+                              bases:
+                                description: The oldest and the newest good physical backups that no gap follows.
+                                maxItems: 4
+                                type: array
+                                x-kubernetes-list-type: atomic
+                                items:
+                                  description: The end of a good physical backup.
+                                  required:
+                                    - id
+                                    - finishedAt
+                                    - timeline
+                                    - lsn
+                                  type: object
+                                  properties:
+                                    id:
+                                      type: string
+                                    finishedAt:
+                                      format: date-time
+                                      type: string
+                                    timeline:
+                                      format: int64
+                                      type: integer
+                                    lsn:
+                                      type: string
+                              oldestBackupAt:
+                                description: End of the oldest physical backup, which retains all later WAL.
+                                format: date-time
+                                type: string
+                              oldestBackupSchedule:
+                                type: string
                     archive:
                       description: The store used for WAL, remembered in case the spec names none.
                       required:
@@ -3781,6 +3832,43 @@ spec:
                         message:
                           maxLength: 1024
                           type: string
+                    bases:
+                      description: The oldest and the newest base backups of the current WAL archive.
+                      required:
+                        - store
+                        - place
+                      type: object
+                      properties:
+                        store:
+                          maxLength: 40
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        place:
+                          type: string
+                        backups:
+                          maxItems: 4
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: The end of a good physical backup.
+                            required:
+                              - id
+                              - finishedAt
+                              - timeline
+                              - lsn
+                            type: object
+                            properties:
+                              id:
+                                type: string
+                              finishedAt:
+                                format: date-time
+                                type: string
+                              timeline:
+                                format: int64
+                                type: integer
+                              lsn:
+                                type: string
                 walArchive:
                   description: Archiving progress, as last reported by the primary.
                   type: object
@@ -3790,6 +3878,9 @@ spec:
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    place:
+                      description: The address to which the primary has archived.
                       type: string
                     lastSegment:
                       description: The newest segment archived since the archiver started.
@@ -3813,6 +3904,43 @@ spec:
                     message:
                       description: Why the last attempt failed.
                       maxLength: 1024
+                      type: string
+                recoveryWindow:
+                  description: The newest period for point-in-time recovery. Every write acknowledged before `until` can be
+                    restored.
+                  required:
+                    - since
+                    - until
+                    - store
+                    - place
+                  type: object
+                  properties:
+                    since:
+                      format: date-time
+                      type: string
+                    until:
+                      format: date-time
+                      type: string
+                    store:
+                      maxLength: 40
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    place:
+                      description: The archive's address.
+                      type: string
+                recoveryGap:
+                  description: Set while the primary finds that no base backup leads to the newest archived WAL.
+                  required:
+                    - after
+                    - lacking
+                  type: object
+                  properties:
+                    after:
+                      description: End of the newest base backup.
+                      format: date-time
+                      type: string
+                    lacking:
                       type: string
                 archiveKeys:
                   description: The WAL archive's current key, then earlier keys that older WAL still needs.
