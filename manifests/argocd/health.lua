@@ -33,6 +33,7 @@ local worth = {
   InstanceWarnings = "True",
   InstancesSpread = "False",
   PredecessorFound = "True",
+  WritesNotRestored = "True",
   VolumesExpanded = "False",
   Restoring = "True",
   IndexesValid = "False",

@@ -504,6 +504,8 @@ class RestoreStatus(Status):
     verification: Verification | None = None
     recovered: Recovered | None = None
     """Result of a physical restore."""
+    not_restored: str | None = None
+    """Later writes that the store shows. Never set for a backup or recovery target that you chose."""
     scheduled_jobs: str | None = None
     """Whether scheduled jobs run in the new cluster, and how to change that."""
     rto_seconds: Int64 | None = None

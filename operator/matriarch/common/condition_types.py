@@ -2,6 +2,6 @@
 
 PROBLEM_WHEN_TRUE = frozenset({
     "Advice", "InstanceWarnings", "PossibleLoss", "ReplacedDataKept", "Restoring", "Stalled", "SyncDegraded",
-    "VolumePressure", "PredecessorFound", "PrimarySlow",
+    "VolumePressure", "PredecessorFound", "PrimarySlow", "WritesNotRestored",
 })  # fmt: skip
 """Conditions that indicate a problem when True. Reconciling never does, and all others do when False."""

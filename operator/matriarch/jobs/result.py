@@ -127,6 +127,7 @@ class RecoverResult:
     architecture: str | None = field(default=None, metadata=LEFT_OUT)  # of the node that recovered the data
     backup_architecture: str | None = field(default=None, metadata=LEFT_OUT)
     closed_by_import: str = field(default="", metadata=LEFT_OUT)  # the names of such databases
+    not_restored: str = field(default="", metadata=LEFT_OUT)  # a warning about later writes in the store
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -213,6 +214,7 @@ class Result:
     tend: MaintenanceResult | None = None
     going: tuple[ExpiringBackup, ...] = ()  # the backups that expire next, soonest first; may be truncated
     going_count: int | None = None  # the total number of expiring backups
+    not_restored: str = field(default="", metadata=LEFT_OUT)  # from the check of `latest`: as in RecoverResult
     comparison: Comparison | None = field(default=None, metadata=LEFT_OUT)
     shipped: ShippedResult | None = field(default=None, metadata=LEFT_OUT)
     located: Located | None = field(default=None, metadata=LEFT_OUT)

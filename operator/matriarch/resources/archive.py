@@ -9,7 +9,7 @@ from __future__ import annotations
 from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef
 from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.store_secrets import KEY_FILE, SecretFiles, files_of, key_files
+from matriarch.resources.store_secrets import KEY_FILE, SecretFiles, files_of, identity_labels, key_files
 
 STORE_PATH = "/etc/matriarch/archive-store"
 KEY_PATH = "/etc/matriarch/archive-key"
@@ -85,6 +85,12 @@ def _place(store: BackupStore) -> Object:
         **({} if lock is None else {"lock": {"mode": lock.mode.upper(), "days": lock.days}}),
         **({} if sse is None else {"sse": sse.algorithm or "aws:kms", "kms_key_id": sse.kms_key_id}),
     }
+
+
+def pod_labels(b: Blueprint) -> dict[str, str]:
+    """Return the labels for the cloud identity of both archives."""
+    archives = (b.defaults.wal_archive, b.defaults.replica.archive if b.defaults.replica is not None else None)
+    return {key: value for each in archives if each is not None for key, value in identity_labels(each.store).items()}
 
 
 def mounts(b: Blueprint) -> list[Object]:

@@ -36,7 +36,7 @@ def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = 
         names.IMAGE: b.image,
         **names.NO_MESH_ANNOTATIONS,
     }
-    metadata["labels"] |= names.NO_MESH
+    metadata["labels"] |= names.NO_MESH | archive.pod_labels(b)
     if restart:
         metadata["annotations"][names.RESTART] = restart
     container = spec["containers"][0]
@@ -47,13 +47,14 @@ def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = 
 
 
 def pod_hash(b: Blueprint, instance: str) -> str:
-    """Hash the desired Pod spec, which a running Pod cannot adopt, and the ServiceAccount's annotations.
+    """Hash the desired Pod spec, which a running Pod cannot adopt, and the settings of its cloud identity.
 
-    The annotations are included because cloud providers read them only when a Pod is created.
+    Those are included because cloud providers read them only when a Pod is created.
     """
     text = json.dumps(_spec(b, instance), sort_keys=True)
     if given := b.cluster.spec.service_account_annotations:
         text += json.dumps(given, sort_keys=True)
+    text += "".join(archive.pod_labels(b))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 

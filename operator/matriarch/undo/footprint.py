@@ -14,7 +14,7 @@ from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import WalPosition, canonical
 from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd
-from matriarch.undo.wal import ArchivedWal
+from matriarch.undo.wal import MAY_STILL_ARRIVE, ArchivedWal
 
 _GROUP = 8  # blocks for each byte of a BlockSet, which makes 16 MiB for a terabyte
 
@@ -102,8 +102,9 @@ def _find_commit(wal: ArchivedWal, xid: int, start: int) -> TransactionEnd:
                 reason=Reason.BAD_SPEC,
             )
     missing = wal.first_missing(start // SEGMENT_SIZE)
-    advice = "Use `matriarch restore --table` with an earlier target" if missing < wal.last else "Check WAL archiving"
+    advice = "use `matriarch restore --table` with an earlier target" if missing < wal.last else "check WAL archiving"
     raise Refused(
-        f"The archive lacks {wal.name(missing)}, and transaction {xid} did not commit before it. {advice}.",
+        f"The archive lacks {wal.name(missing)}, and transaction {xid} did not commit before it. {MAY_STILL_ARRIVE} "
+        f"Otherwise {advice}.",
         reason=Reason.WAL_MISSING,
     )

@@ -21,7 +21,7 @@ from matriarch.repository.names import timestamp
 from matriarch.sql.server import Server
 from matriarch.undo.live import LiveFacts, superuser_session
 from matriarch.undo.records import RowChange, TransactionEnd, XidHorizon
-from matriarch.undo.wal import ArchivedWal
+from matriarch.undo.wal import MAY_STILL_ARRIVE, ArchivedWal
 
 TableNames = Mapping[tuple[int, int], str | None]
 """Table names by database OID and file number. None marks catalogs, TOAST and the audit log, which are not counted."""
@@ -92,8 +92,8 @@ def largest_transactions(
     if (missing := wal.first_missing(first)) < wal.last:
         after = next(time for number, time in wal.stored.items() if number > missing)
         raise Refused(
-            f"The archive lacks {wal.name(missing)}, so the list would be incomplete. It continues at "
-            f"{timestamp(after)}: give that time as --since.",
+            f"The archive lacks {wal.name(missing)}, so the list would be incomplete. {MAY_STILL_ARRIVE} If the gap "
+            f"remains, --since {timestamp(after)} lists only the transactions after it.",
             reason=Reason.WAL_MISSING,
         )
     oldest = first

@@ -22,6 +22,7 @@ from matriarch.repository.ownership import OWNER
 from matriarch.undo.live import LiveFacts
 from matriarch.undo.records import Record, XidHorizon, full_xid, parse_record, record_lsn
 
+MAY_STILL_ARRIVE = "After a failover or a store outage, the file may still arrive: try again in a minute."
 _BATCH = 8  # segments for one run of pg_waldump
 _CACHED = 16  # segments kept on disk
 _DUMP_TIMEOUT = 900.0  # seconds for one batch

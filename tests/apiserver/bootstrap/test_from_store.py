@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 
+from matriarch.cli.doctor.restores import check_restores
 from matriarch.cli.kubernetes.doctor import check_predecessor
 from matriarch.common.reasons import Reason
 from matriarch.controller.bootstrap import unrestored
 from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.queue import Key
 from matriarch.decide.ha import lease_codec
+from matriarch.decide.restore.later_writes import CONDITION, SEEN
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY as CONFIG
@@ -27,7 +29,7 @@ from tests.apiserver.backup_world import (
     task,
     world,
 )
-from tests.apiserver.recovery_world import file_of
+from tests.apiserver.recovery_world import file_of, recovered, serve
 from tests.unit.support.predecessors import History
 from tests.unit.support.stored_backups import KEY, fail_check
 
@@ -162,6 +164,33 @@ async def test_no_instance_starts_before_a_physical_restore(orders: Orders, worl
     assert lease_codec.from_manifest(await orders.get("Lease")).state.filling.restore == restore["metadata"]["uid"]
     assert await orders.get("Pod", "orders-1") is None
     assert [task(job).predecessor.action for job in await world.jobs("predecessor")] == ["record"]
+
+
+@pytest.mark.parametrize("missing", ["", "Later writes were not restored."])
+async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, world: World, missing: str) -> None:
+    name, result = (await orders.restoring("physical"))["metadata"]["name"], recovered(file_of(2))
+    (job,) = await world.jobs("restore")
+    await world.finish(job, replace(result, recover=replace(result.recover, not_restored=missing)))
+    await world.look("Restore", name)
+    await serve(world, "orders")
+    restore, cluster = await world.look("Restore", name), await orders.reconcile()
+    assert result.recover.last_commit in cluster["status"]["bootstrap"]["message"]
+    world.env.ahead[0] = 600  # the first backup is no longer awaited
+    cluster = await orders.reconcile()
+    assert cluster["status"]["bootstrap"]["phase"] == "Restored"
+    expected = ("True", "LaterWrites") if missing else None
+    assert condition(restore, CONDITION) == condition(cluster, CONDITION) == expected
+    warned = {
+        e["involvedObject"]["kind"] for e in await world.kube.list("Event", world.namespace) if e["reason"] == CONDITION
+    }
+    assert warned == ({"Restore", "DatabaseCluster"} if missing else set())
+    for found in (check_restores(cluster, []), check_restores({**cluster, "status": {}}, [restore])):
+        assert [check.result for check in found] == (["warn"] if missing else [])
+
+    await orders.patch(metadata={"annotations": {SEEN: name}})
+    cluster = await orders.reconcile()
+    assert condition(cluster, CONDITION) is None
+    assert check_restores(cluster, [restore]) == []
 
 
 async def test_an_unfinished_logical_restore_never_exposes_the_empty_database(orders: Orders, world: World) -> None:

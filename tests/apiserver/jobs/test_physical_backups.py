@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from matriarch.jobs.result import PhysicalResult
 from tests.apiserver.backup_world import World, backup_result, begun, condition
 from tests.apiserver.backup_world import task as task_of
@@ -154,3 +156,18 @@ async def test_volumes_that_only_one_pod_may_mount_are_refused_before_a_job_is_m
     failed = await world.look("Backup", "files")
     assert condition(failed, "Failed") == ("True", "VolumeNotShared")
     assert await world.jobs() == []
+
+
+@pytest.mark.parametrize("rule", [None, {"min": {"cpu": "50m"}}, {"maxLimitRequestRatio": {"memory": "8"}}])
+async def test_a_backup_fits_on_a_full_node_unless_a_limit_range_needs_requests(
+    world: World, rule: dict | None
+) -> None:
+    if rule:
+        limits = {"apiVersion": "v1", "kind": "LimitRange", "spec": {"limits": [{"type": "Container", **rule}]}}
+        await world.kube.create({**limits, "metadata": {"name": "limits", "namespace": world.namespace}})
+    await world.credentials()
+    await world.cluster()
+    await members(world)
+    _, job = await begun(world, "files", method="physical")
+    requests = job["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]
+    assert requests == ({"cpu": "100m", "memory": "128Mi"} if rule else {"cpu": "0", "memory": "0"})

@@ -82,7 +82,9 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     assert condition(done, "Complete") == ("True", "Complete")
     status = done["status"]
     (said,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
-    assert said.endswith("the point that recovery reached. Subscriptions were disabled: shop.s.")
+    assert "Subscriptions were disabled: shop.s." in said
+    assert status["recovered"]["lastCommit"] in said
+    assert condition(done, "WritesNotRestored") is None
     assert status["recovered"] == {
         "lsn": "0/5000148",
         "timeline": 3,

@@ -67,10 +67,15 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
         done = world.run(moment, volume)
         assert done.ok, done.message
         assert looked_at(volume)[0] == [0, 1, 2]
+        assert done.recover is not None
+        assert hole in done.recover.not_restored if moment.kind == "latest" else not done.recover.not_restored
+    assert files[4] in world.run(RecoveryTarget(), None).not_restored, "the latest backup, without its WAL"
+    assert not world.run(RecoveryTarget(), None, backup=opened.body.id).not_restored
 
     for entry in list(store.list("wal")):
         if any(name in entry.key for name in files[4:]):
             store.delete(entry.key)
+    assert world.run(RecoveryTarget(kind="latest"), volume_in(place)).recover.not_restored == ""
     monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
     late_source = world.run(RecoveryTarget(kind="latest"), None, written=world.ended)
     assert late_source.reason == Reason.WAL_MISSING, "it has what the archive will get"

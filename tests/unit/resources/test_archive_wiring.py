@@ -413,3 +413,10 @@ def test_server_side_encryption_reaches_the_archiver_and_the_jobs():
     assert store.spec(place).s3.encryption == expected
     assert archiving._store(read(b).archive, "").s3.encryption == expected
     assert parse_store("s3://bucket/prefix?kms-key-id=alias/backups", None).s3.encryption == expected
+
+
+@pytest.mark.parametrize("credentials", [None, {"secretName": "azure"}])
+def test_instances_get_the_label_of_an_aks_workload_identity(credentials: dict[str, str] | None) -> None:
+    azure = {"account": "acme", "container": "backups", "credentials": credentials}
+    labels = pod(blueprint({"stores": [{"name": "main", "azure": azure}]}), "orders-1", "u")["metadata"]["labels"]
+    assert labels.get("azure.workload.identity/use") == (None if credentials else "true")

@@ -54,3 +54,5 @@ class BootstrapStatus(Model):
     """The Restore that provides the data."""
     restore_uid: str | None = None
     message: Annotated[str, Field(max_length=2048)] | None = None
+    not_restored: str | None = None
+    """Later writes that the stores show, and that the cluster lacks."""

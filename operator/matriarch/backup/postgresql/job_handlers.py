@@ -13,6 +13,7 @@ from matriarch.backup.postgresql.dump import backup
 from matriarch.backup.postgresql.load import created_roles, restore, unsaved_objects
 from matriarch.backup.postgresql.load.loader import check_object
 from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.recovery import later_writes
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -167,7 +168,8 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
         what += f" and of the {len(below)} backups that it builds on" if below else ""
     message = f"Every byte of {what} was verified."
     backup = replace(describe(store, opened), folder=folder)
-    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, backup=backup)
+    missing = later_writes.after_backup(store, opened.body) if task.backup == "latest" else ""
+    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, backup=backup, not_restored=missing)
 
 
 def apply_retention(job: Job, rules: Retention) -> Result:

@@ -12,6 +12,7 @@ from matriarch.cli.doctor.dependants import check_maintenance, check_protection
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
+from matriarch.cli.doctor.restores import check_restores
 from matriarch.cli.kubernetes.cluster import call, condition, get_current_cluster, is_true
 from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.monitor import Monitor
@@ -61,7 +62,8 @@ async def _check_area(kube: PodClient, cluster: Object, area: Area) -> list[Chec
     except Forbidden:
         return [Check("access", "fail", f"You may not list {kind}s.", f"Ask for the permission to `list` {area}.")]
     if area == "backups":
-        return check_predecessor(cluster) + check_backups(backup_facts(cluster, found, datetime.now(UTC)))
+        origin = check_predecessor(cluster) + check_restores(cluster, await _restores(kube, metadata["namespace"]))
+        return origin + check_backups(backup_facts(cluster, found, datetime.now(UTC)))
     return [
         replace(check, detail=f"{migration['metadata']['name']}: {check.detail}") if len(found) > 1 else check
         for migration in found
@@ -69,6 +71,13 @@ async def _check_area(kube: PodClient, cluster: Object, area: Area) -> list[Chec
             await _with_backup_state(kube, metadata["namespace"], migration_facts(cluster, migration))
         )
     ] or [Check("files", "skip", f"No Migration refers to {metadata['name']}.")]
+
+
+async def _restores(kube: Kube, namespace: str) -> list[Object]:
+    try:
+        return await kube.list("Restore", namespace)
+    except Forbidden:
+        return []
 
 
 async def _check_dependants(kube: Kube, cluster: Object, area: Area) -> list[Check]:

@@ -30,7 +30,7 @@ def parse_time(text: object) -> datetime | None:
 
 
 def one_shot_conditions(
-    previous: Mapping[str, Any], phase: Phase, verdict: Verdict, generation: int, now: str
+    previous: Mapping[str, Any], phase: Phase, verdict: Verdict, generation: int, now: str, *more: Condition
 ) -> list[dict[str, Any]]:
     """Return the conditions of a Backup or Restore.
 
@@ -44,7 +44,7 @@ def one_shot_conditions(
             wanted.append(Condition("Suspect", "True", "PageChecksums", verdict.message))
     elif phase is Phase.FAILED:
         wanted.append(Condition("Failed", "True", verdict.reason, verdict.message))
-    return conditions(previous.get("conditions") or (), wanted, generation, now)
+    return conditions(previous.get("conditions") or (), [*wanted, *more], generation, now)
 
 
 def backup_status(

@@ -21,15 +21,17 @@ from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, creat
 from matriarch.controller.bootstrap import search
 from matriarch.controller.bootstrap.children import child_name, restore_manifest
 from matriarch.controller.bootstrap.state import BootstrapPhase, is_requested
-from matriarch.controller.bootstrap.status import write_status
+from matriarch.controller.bootstrap.status import refresh_conditions, write_status
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
+from matriarch.controller.restore.status import describe_end
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.cluster.actions import Apply, CreateLease, Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 from matriarch.decide.jobs import Phase
+from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import Step
 from matriarch.decide.restore.predecessor import BootstrapRequest, choose
 from matriarch.decide.verdict import Readiness, Verdict
@@ -51,6 +53,7 @@ async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
     if status is not None and status.phase == BootstrapPhase.BACKING_UP:
         return await _await_backup(view, plan, status, env)
     if status is not None and status.phase != BootstrapPhase.SEARCHING:
+        await refresh_conditions(env, view.resource, status)
         return plan
     if (interrupted := _interrupted(view)) is not None:
         return _hold(view, plan, interrupted)
@@ -131,7 +134,7 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
         await env.recorder.record(view.resource, "NoPredecessor", message, kind="Normal")
         await search.delete_jobs(env, context, "search")
         return Verdict(Readiness.WORKING, "Creating", message)
-    message = f"The data comes from {choice.candidate} in store {choice.store}. {choice.warning}".strip()
+    message = f"The data comes from {choice.candidate.folder} in store {choice.store}. {choice.warning}".strip()
     status = BootstrapStatus(
         phase=BootstrapPhase.SEARCHING,
         store=choice.store,
@@ -139,6 +142,7 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
         method=choice.candidate.method,
         restore=child_name(cluster),
         message=message,
+        not_restored=choice.warning or None,
     )
     await write_status(env, view.resource, status)
     try:
@@ -183,9 +187,20 @@ async def _await_restore(view: ClusterView, plan: Plan, status: BootstrapStatus,
         )
         return replace(plan, verdict=Verdict(Readiness.STALLED, "RestoreFailed", message))
     if ended:
-        await write_status(env, view.resource, status.model_copy(update={"phase": BootstrapPhase.BACKING_UP}))
+        await write_status(env, view.resource, status := _with_result(status, restore))
+        if status.not_restored:
+            await env.recorder.record(view.resource, later_writes.CONDITION, status.message or "", kind="Warning")
         env.enqueue("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
     return _not_ready(plan, "Restoring", f"Waiting for Restore {status.restore}.")
+
+
+def _with_result(status: BootstrapStatus, restore: Restore | None) -> BootstrapStatus:
+    """Add what the Restore reached. The search knows only when the folder was last written to."""
+    result = restore.status.model_dump(by_alias=True) if restore is not None else {}
+    missing = " ".join(filter(None, (status.not_restored, result.get("notRestored"))))
+    message = f"The data comes from {status.folder} in store {status.store}. {describe_end(result)} {missing}".strip()
+    change = {"phase": BootstrapPhase.BACKING_UP, "message": message, "not_restored": missing or None}
+    return status.model_copy(update=change)
 
 
 async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:

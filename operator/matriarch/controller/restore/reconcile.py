@@ -39,6 +39,7 @@ from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
 from matriarch.decide.jobs import Phase
 from matriarch.decide.operations.holder import Operation
+from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs import spec as job_spec
@@ -124,14 +125,14 @@ async def _advance(
     if restore.status.source_wal is not None:
         status["sourceWal"] = restore.status.source_wal.model_dump(by_alias=True)
     await _write(env, found, status)
-    await _record_events(env, found, plan, step)
+    await _record_events(env, found, status, plan, step)
     try:
         await _act(env, found, restore, mode, context, source, plan, name)
     except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
         status = restore_status(found, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, found, status)
-        await _record_events(env, found, plan, step)
+        await _record_events(env, found, status, plan, step)
     if job_status.manifest is not None and (plan.step is not step or plan.finished):
         await release_volume(env, job_status.manifest)
         if mode.is_live and not context.is_sqlite:
@@ -296,10 +297,13 @@ async def _write(env: Env, restore: Object, status: Mapping[str, Any]) -> None:
     await env.kube.apply_status({"kind": "Restore", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
 
 
-async def _record_events(env: Env, restore: Object, plan: RestorePlan, step: Step | None) -> None:
+async def _record_events(env: Env, restore: Object, status: Object, plan: RestorePlan, step: Step | None) -> None:
     if plan.phase is Phase.FAILED:
         await env.recorder.record(restore, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif plan.phase is Phase.COMPLETE:
-        await env.recorder.record(restore, "RestoreComplete", plan.verdict.message, kind="Normal")
+        messages = {each["type"]: each["message"] for each in status["conditions"]}
+        await env.recorder.record(restore, "RestoreComplete", messages["Complete"], kind="Normal")
+        if warning := messages.get(later_writes.CONDITION):
+            await env.recorder.record(restore, later_writes.CONDITION, warning, kind="Warning")
     elif plan.step is not step and plan.step is not None:
         await env.recorder.record(restore, "StepBegins", f"Step {plan.step} has started.", kind="Normal")

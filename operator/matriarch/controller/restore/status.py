@@ -14,6 +14,7 @@ from matriarch.controller.restore.new_cluster import bootstrap_warning
 from matriarch.controller.restore.physical import recovery_fields
 from matriarch.decide.database.libraries import ExtensionUse, encode_uses
 from matriarch.decide.jobs import Phase
+from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
@@ -57,6 +58,8 @@ def restore_status(
         status["safetyBackup"] = safety
     if report is not None and report.ok:
         status |= _reported(restore, report)
+        if (missing := (report.recover or report).not_restored) and not mode.is_live:
+            status["notRestored"] = missing
         is_new = mode in (Mode.NEW, Mode.RECOVER)
         _warned(status["steps"], report, _unnamed(restore, status) if gone and is_new else "")
     verdict = _with_warning(plan, status["steps"])
@@ -65,7 +68,12 @@ def restore_status(
         status["scheduledJobs"] = scheduled_jobs
         if plan.phase is Phase.COMPLETE:
             verdict = replace(verdict, message=f"{verdict.message} {scheduled_jobs}")
-    status["conditions"] = one_shot_conditions(previous, plan.phase, verdict, generation, rfc3339(now))
+    warnings = []
+    if plan.phase is Phase.COMPLETE and not mode.is_live:
+        reached = f"{describe_end(status)} {status.get('notRestored', '')}".strip()
+        verdict = replace(verdict, message=f"{verdict.message} {reached}".strip())
+        warnings = [later_writes.condition(reached)] if "notRestored" in status else []
+    status["conditions"] = one_shot_conditions(previous, plan.phase, verdict, generation, rfc3339(now), *warnings)
     if plan.finished:
         status["finishedAt"] = rfc3339(now)
     if plan.phase is Phase.COMPLETE and not mode.is_live:
@@ -76,6 +84,15 @@ def restore_status(
     if plan.phase is Phase.FAILED:
         status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
     return status
+
+
+def describe_end(status: Mapping[str, Any]) -> str:
+    """Return a sentence with the time of the restored data."""
+    recovered = status.get("recovered") or {}
+    if last_commit := recovered.get("lastCommit"):
+        return f"The last recovered commit is from {last_commit}."
+    time = recovered.get("time") or (status.get("checked") or {}).get("takenAt")
+    return f"The data is from {time}." if time else ""
 
 
 def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:

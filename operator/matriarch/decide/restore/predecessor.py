@@ -217,6 +217,8 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
             message = f"Cannot restore all of {candidate}. To accept the loss, {advice}."
             return _stop("LastBackupUnrestorable", message)
         warning = f"The writes after {candidate.until} are lost. {warning}".strip()
+    if candidate.replaced:
+        warning = f"{warning} Writes after the in-place restore or major upgrade that replaced it are lost.".strip()
     return Choice(found[0].store, candidate, warning)
 
 

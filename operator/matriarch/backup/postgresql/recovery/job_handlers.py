@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.backup.postgresql import interrupted_import, subscriptions
+from matriarch.backup.postgresql.recovery import later_writes
 from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
 from matriarch.backup.postgresql.recovery.volume import RecoveryRequest, describe_recovery, recover
 from matriarch.common.architecture import restore_warnings
@@ -70,6 +71,7 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         message += f", and the archived WAL reaches {format_lsn(way.route.end)} on timeline {way.route.timeline}"
     # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
     backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
+    is_chosen = task.backup != "latest" or task.moment.kind != "backup"
     return Result(
         ok=True,
         task="verify",
@@ -77,4 +79,5 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         message=f"{message}.",
         backup=backup,
         warnings=(way.choice,) if way.choice else (),
+        not_restored="" if is_chosen else later_writes.after_backup(store, way.opened.body),
     )

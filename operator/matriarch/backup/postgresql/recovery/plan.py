@@ -48,6 +48,7 @@ class RecoveryPlan:
     route: Route | None
     choice: str = ""
     whole: int | None = None
+    may_end_early: bool = False  # The target is `latest`, and no running source has confirmed the end of the archive.
 
     @property
     def wal(self) -> int:
@@ -128,10 +129,10 @@ def plan_recovery(
             "time.",
             reason=Reason.WAL_MISSING,
         )
-    if moment.kind == "latest" and not holds:
+    if may_end_early := moment.kind == "latest" and not holds:
         choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
-    return RecoveryPlan(opened, target, archive, way, choice, whole)
+    return RecoveryPlan(opened, target, archive, way, choice, whole, may_end_early)
 
 
 def _is_behind(way: Route, source: Written, archive: Archive) -> bool:

@@ -25,8 +25,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from matriarch.backup.postgresql.recovery import later_writes, system_identifier
 from matriarch.backup.postgresql.recovery import restore as physical_restore
-from matriarch.backup.postgresql.recovery import system_identifier
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
 from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
 from matriarch.backup.postgresql.recovery.settings import settings
@@ -88,11 +88,15 @@ async def recover(request: RecoveryRequest) -> RecoverResult:
             return done
         request.tracker.step("Checking")
         way = await asyncio.to_thread(_make_plan, request)
+        evidence = await asyncio.to_thread(later_writes.find_evidence, request.store) if way.may_end_early else None
         new = request.pgdata.with_name("pgdata.new")
         await in_thread(lambda: _remove_leftovers(new))
         await in_thread(lambda: _restore_files(request, way, new))
         replayed = await _replay(request, way, new)
-        return await in_thread(lambda: _finish(request, way, new, replayed))
+        missing = ""
+        if evidence is not None and way.archive is not None and way.route is not None:
+            missing = later_writes.after_replay(evidence, way.opened.body, way.archive, way.route, replayed.lsn)
+        return await in_thread(lambda: _finish(request, way, new, replayed, missing))
 
 
 @asynccontextmanager
@@ -270,7 +274,9 @@ def _archive(request: RecoveryRequest, new: Path) -> ArchiveConfig:
     )
 
 
-def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Replayed) -> RecoverResult:
+def _finish(
+    request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Replayed, not_restored: str
+) -> RecoverResult:
     request.tracker.step("Finishing")
     control, physical = _control(new), way.opened.body.physical
     assert physical is not None
@@ -296,6 +302,7 @@ def _finish(request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Re
         lsn=format_lsn(replayed.lsn),
         last_commit=timestamp(replayed.last_commit) if replayed.last_commit is not None else None,
         archived_until=until,
+        not_restored=not_restored,
         size=way.opened.body.restored_size,
         wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
         reused=request.tracker.reused,
