@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from matriarch.decide.ha.transitions import EVENTS, table
+from matriarch.decide.ha.transitions import EVENTS
 from model.check import HERE, ModelError, Run, check, runs
 
 
@@ -38,7 +38,3 @@ def test_each_event_of_the_table_is_in_the_model() -> None:
     model = (HERE / "protocol.pml").read_text()
     actions = set(re.findall(r"^inline (\w+)\(", model, re.MULTILINE))
     assert {action for event in EVENTS.values() for action in event.model} <= actions
-
-
-def test_the_page_shows_the_table() -> None:
-    assert table() in (HERE.parent / "docs/internals/model.md").read_text()

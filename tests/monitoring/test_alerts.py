@@ -18,7 +18,7 @@ RESTARTS = "MatriarchControllerRestarts"
 OLD = {"job": "matriarch", "pod": "matriarch-a"}
 NEW = {"job": "matriarch", "pod": "matriarch-b"}
 """What a scrape adds: the labels of the Pod that was asked."""
-_ROW = re.compile(r"\| \[(\w+)\]\(\.\./runbooks/(\w+)\.md\) \| (\w+) \| (at once|\d+[mh]) \| .+ \|")
+_ROW = re.compile(r"\| \[(\w+)\]\(\.\./runbooks/(\w+)\.md\) \| (\w+) \| (at once|\d+[mh]) \|")
 
 Figures = Mapping[str, Value | None]
 

@@ -459,12 +459,3 @@ def parse(text: str) -> LoggedTransition:
         count=int(values["count"]),
         forced=int(values["forced"]),
     )
-
-
-def table() -> str:
-    """Return the table as Markdown, for docs/internals/model.md."""
-    rows = ["| event | from | to | rule | in the model |", "|---|---|---|---|---|"]
-    for e in EVENTS.values():
-        before, after = (", ".join(sorted(r)) if r != _RUNS and r != _ALL else "any" for r in (e.before, e.after))
-        rows.append(f"| {e.name} | {before} | {after} | {e.rule} | {', '.join(f'`{m}`' for m in e.model)} |")
-    return "\n".join(rows) + "\n"
