@@ -123,7 +123,7 @@ kills: setup ## SIGKILL backups and the archiver at random moments: ARGS="--kill
 	@$(PYTHON_ENV) -m tests.postgres.backup.killing $(ARGS)
 
 creation: setup ## how long a new cluster takes, on the Kubernetes of the demo or of make failover: ARGS="--runs 5"
-	@$(PYTHON_ENV) -m bench.creation $(ARGS)
+	@$(PYTHON_ENV) -m bench.cluster.creation $(ARGS)
 
 clean: ## remove what was built in this folder; clusters and the cache stay
 	@rm -rf build dist .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis

@@ -9,10 +9,11 @@ machine over TLS (the pipeline of pg_dump: in a file), encrypted, with --jobs th
 turns; of several rounds the medians count. Progress goes to stderr. The last line of stdout is one JSON object; its
 ratios of speed are above 1 where Matriarch is faster, and its ratios of size below 1 where Matriarch stores less;
 `logical_vs_pgdump_alone` is our time over that of pg_dump to /dev/null. The WAL archive is measured by itself, on the
-PostgreSQL that ships (bench/walarchive.py), the peers' on the PostgreSQL that they know. barman-cloud encrypts nothing,
-and is measured once, as are the restores onto what is there (`--parts delta`, bench/delta.py) and incremental backups
-(`--parts incremental`, bench/incrementalpeers.py). Those are made of one PostgreSQL 17, with a table of at most 2 GB.
-When something fails, `error` says what, beside the figures of what was measured before.
+PostgreSQL that ships (bench/backups/wal_archive.py), the peers' on the PostgreSQL that they know. barman-cloud encrypts
+nothing, and is measured once, as are the restores onto what is there (`--parts delta`, bench/backups/delta_restore.py)
+and incremental backups (`--parts incremental`, bench/backups/incremental_peers.py). Those are made of one PostgreSQL
+17, with a table of at most 2 GB. When something fails, `error` says what, beside the figures of what was measured
+before.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ import tempfile
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from bench import barman, delta, incrementalpeers, walarchive, walpeers
-from bench.commandline import Ended, positive
-from bench.peers import Bed, files_in, server
-from bench.timed import GB, HEAD, Run, middle
+from bench.backups import barman, delta_restore, incremental_peers, wal_archive, wal_peers
+from bench.backups.peers import Bed, files_in, server
+from bench.common.commandline import Ended, positive
+from bench.common.timed import GB, HEAD, Run, middle
 from dev import s3
 from dev.host import DevError, need_linux_root
 from matriarch.common.errors import MatriarchError
@@ -168,7 +169,7 @@ def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
         if "incremental" in args.parts:
             # Last: the programs of another PostgreSQL come first on the path from here on.
             with known.part("incremental"):
-                for size, some, ratios in incrementalpeers.measure(
+                for size, some, ratios in incremental_peers.measure(
                     store, folder / "i", args.size, args.jobs, args.level, args.blocks_only
                 ):
                     known.changed = size
@@ -186,7 +187,7 @@ def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
                 figures.update(physical_figures(found))
     if "delta" in args.parts:
         with known.part("delta"):
-            for some, ratios in delta.measure(bed):
+            for some, ratios in delta_restore.measure(bed):
                 runs.setdefault("delta", []).extend(some)
                 figures.update(ratios)
     if "logical" in args.parts:
@@ -203,7 +204,7 @@ def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
                     figures[name] = round(theirs.seconds / ours.seconds, 2)
     if "walpeers" in args.parts:
         with known.part("walpeers"):
-            for name, rate in walpeers.measure(bed, args.segments):
+            for name, rate in wal_peers.measure(bed, args.segments):
                 figures[name] = rate
 
 
@@ -220,7 +221,7 @@ def everything(args: argparse.Namespace, known: Measured) -> None:
     if "wal" in args.parts:
         print("Matriarch, WAL: PostgreSQL and its backlog", file=sys.stderr, flush=True)
         with known.part("wal"):
-            found = walarchive.measure(args.segments, args.level)
+            found = wal_archive.measure(args.segments, args.level)
             known.figures["wal_segments_per_s"] = found["wal_segments_per_s"]
             known.figures["wal_cpu_s_per_segment"] = found["cpu_s_per_segment"]
             known.archiver = round(found["peak_memory_mib"])

@@ -31,15 +31,15 @@ import tempfile
 import time
 from typing import TYPE_CHECKING, Any
 
-from bench import together
-from bench.commandline import Ended, place, positive
-from bench.contenders import Matriarch, Peer, kubernetes, revision
-from bench.faults import FAULTS, REQUIRED
+from bench.availability import parallel_series
+from bench.availability.faults import FAULTS, REQUIRED
+from bench.availability.placement import OPERATOR, place_operator, wanted
+from bench.availability.records import Record, by_fault, markdown, parse, readable, summary
+from bench.availability.runs import Bench
+from bench.availability.series import Series, taking_turns
+from bench.common.commandline import Ended, place, positive
+from bench.common.contenders import Matriarch, Peer, kubernetes, revision
 from bench.patroni.cluster import load_image
-from bench.places import OPERATOR, place_operator, wanted
-from bench.records import Record, by_fault, markdown, parse, readable, summary
-from bench.runs import Bench
-from bench.series import Series, taking_turns
 from dev.host import PROJECT, DevError
 
 if TYPE_CHECKING:
@@ -169,20 +169,20 @@ def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Reco
         if over(args):
             break
         try:
-            together.each(some, Peer.renew)
+            parallel_series.each(some, Peer.renew)
             _peers_runs(some, args, logs, found)
         finally:
-            together.each(some, Peer.remove)
+            parallel_series.each(some, Peer.remove)
 
 
 def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     alone, local = len(some) == 1, some[0].ground.nodes
-    nodes = local if alone or local is None else together.Shared(local, len(some))
+    nodes = local if alone or local is None else parallel_series.Shared(local, len(some))
 
     def series(peer: Peer) -> Series:
         bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle)
         if not alone:
-            bench.slower, bench.whole_within = together.SLOWER, together.WHOLE_WITHIN
+            bench.slower, bench.whole_within = parallel_series.SLOWER, parallel_series.WHOLE_WITHIN
         # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
         named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
         return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)
@@ -192,7 +192,7 @@ def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, foun
         measure(every[0], args)
     else:
         due = {settings: resumed(one, args) for settings, one in {one.settings: one for one in every}.items()}
-        together.measure(every, due, lambda: over(args))
+        parallel_series.measure(every, due, lambda: over(args))
 
 
 def told(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]]:

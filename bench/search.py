@@ -23,7 +23,7 @@ import os
 import tempfile
 import time
 
-from bench.commandline import positive
+from bench.common.commandline import positive
 from dev import opensearch, rootfs
 from dev.host import DevError, say
 from tests.postgres.pgbox import POSTGRES_VERSION, make_box

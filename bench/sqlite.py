@@ -34,11 +34,11 @@ from dataclasses import dataclass, field, replace
 
 import apsw
 
-from bench import sqlite_data
-from bench.commandline import Ended, positive
-from bench.peers import BIN, KEY, bytes_in
-from bench.sqlite_measure import measure
-from bench.timed import Run
+from bench.backups.peers import BIN, KEY, bytes_in
+from bench.common.commandline import Ended, positive
+from bench.common.peak_memory import measure
+from bench.common.timed import Run
+from bench.migrations import sqlite_data
 from dev import prisma, programs
 from dev.host import DevError, need_linux_root, run, say
 from dev.ports import free_port

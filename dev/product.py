@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from bench.client import Resolver
+from bench.common.client import Resolver
 from dev.host import DevError
 from dev.kubectl import Kubectl, Object, condition, holds, wait
 from matriarch.resources.members import total_instances

@@ -21,7 +21,7 @@ from pathlib import Path
 import asyncpg
 from playwright.async_api import Page, expect
 
-from bench.client import Resolver
+from bench.common.client import Resolver
 from dev import cluster, install
 from dev.browser import chromium
 from dev.codepal import data, schema

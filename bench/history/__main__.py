@@ -23,7 +23,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from bench.commandline import Ended, place, positive
+from bench.common.commandline import Ended, place, positive
 from bench.history import directed, schedule
 from bench.history.faults import FAULTS
 from bench.history.ground import Ground

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.processes import Process
+from bench.common.processes import Process
 from dev.host import DevError, run
 
 SOURCE = Path(__file__).with_name("clock.c")

@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from bench.common.processes import Process
 from bench.history.scene import Place, send
-from bench.processes import Process
 from dev.host import say
 from matriarch.decide.ha.transitions import LoggedTransition
 from model.replay import entry_of

@@ -12,13 +12,13 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+from bench.common.processes import Process, servers
 from bench.history import clock
 from bench.history import scene as on
 from bench.history.archiving import archives
 from bench.history.coordinator import STEPS, Hunt
 from bench.history.hang import hang
 from bench.history.scene import Pick, Place, Scene
-from bench.processes import Process, servers
 from dev.host import DevError, say
 from dev.kubebox import slow_api, slowness
 

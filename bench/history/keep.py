@@ -9,7 +9,7 @@ import threading
 from datetime import UTC, datetime
 from pathlib import Path
 
-from bench.contender import Contender
+from bench.common.contender import Contender
 from bench.history.lawful import Replayed, replayed
 from dev.dump import dump
 from dev.host import DevError

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.contender import Contender
-from bench.fulldisk import BALLAST
+from bench.availability.full_disk import BALLAST
+from bench.common.contender import Contender
+from bench.common.processes import Process, first_process, pod_processes, servers
 from bench.history import clock
 from bench.history.hang import thaw
-from bench.processes import Process, first_process, pod_processes, servers
 from dev.cluster import Nodes
 from dev.host import DevError
 from dev.install import NAMESPACE, OPERATOR

@@ -11,8 +11,8 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
+from bench.availability.placement import holds_ready
 from bench.patroni.manifests import LABELS, NAME, REST_PORT, VOLUME, Settings, objects
-from bench.places import holds_ready
 from dev import images
 from dev.cluster import Ground
 from dev.host import DevError

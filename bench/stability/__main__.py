@@ -24,8 +24,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
-from bench.commandline import Ended, place, positive
-from bench.contenders import Matriarch, Peer, kubernetes, revision
+from bench.common.commandline import Ended, place, positive
+from bench.common.contenders import Matriarch, Peer, kubernetes, revision
 from bench.history.keep import PodLogs, evidence
 from bench.patroni.cluster import load_image
 from bench.stability.cases import CASES

@@ -13,7 +13,7 @@ from urllib.parse import unquote, urlsplit
 
 import asyncpg
 
-from bench.client import CLIENT_ERRORS, Resolver
+from bench.common.client import CLIENT_ERRORS, Resolver
 from dev.host import DevError
 from dev.product import Database
 

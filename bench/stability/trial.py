@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.contender import Contender
+from bench.availability.runs import SETTLE, WHOLE
+from bench.common.contender import Contender
+from bench.common.load import Load
 from bench.history.scene import Place, locate
-from bench.load import Load
-from bench.runs import SETTLE, WHOLE
 from bench.stability.clients import CONNECTION_ERRORS, idle_session
 from bench.stability.result import Result
 from dev.cluster import Nodes

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench import client
-from bench.figures import Attempt, Figures, figures, parse
+from bench.common import client
+from bench.common.write_gaps import Attempt, Figures, figures, parse
 from dev.demo import pods, tunnels
 from dev.kubectl import wait
 from dev.product import Cluster, Database

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.figures import Figures
+from bench.common.write_gaps import Figures
 from dev import cluster, dashboard, images, install, setup
 from dev.codepal import schema
 from dev.demo import NAME, NAMESPACE, mistake, tunnels

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import Nodes
+from bench.availability.faults import Nodes
 from bench.history.keep import PodLogs
 from dev import cluster, install
 from dev.host import STATE, DevError, lock

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.contenders import revision
-from bench.faults import FAULTS, Nodes
-from bench.places import place_operator
-from bench.records import readable, record
-from bench.runs import Bench
+from bench.availability.faults import FAULTS, Nodes
+from bench.availability.placement import place_operator
+from bench.availability.records import readable, record
+from bench.availability.runs import Bench
+from bench.common.contenders import revision
 from dev.product import Cluster
 
 RUNS = int(os.environ.get("RUNS", "1"))

@@ -1,8 +1,8 @@
-"""The model's error on held-out seeds, relative to a straight line's. `python -m bench.forecasts` has all figures."""
+"""The model's error on held-out seeds, relative to a straight line's. bench/insights/forecasts.py has all figures."""
 
 import pytest
 
-from bench.forecasts import HELD_OUT_SEEDS, SERIES, score
+from bench.insights.forecasts import HELD_OUT_SEEDS, SERIES, score
 
 
 @pytest.mark.parametrize("name", SERIES)

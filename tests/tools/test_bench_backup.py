@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 
-from bench import backup, incrementalpeers
+from bench import backup
 from bench.backup import OURS, THEIRS, THEIRS_ZSTD, logical_figures, physical_figures
-from bench.delta import ratios
-from bench.timed import Run, middle, timed
+from bench.backups import incremental_peers
+from bench.backups.delta_restore import ratios
+from bench.common.timed import Run, middle, timed
 from dev.host import DevError
 
 
@@ -56,7 +57,7 @@ def test_ratios_of_a_restore_onto_what_is_there() -> None:
 def test_ratios_of_increments() -> None:
     full = {"ours": run(8, 100), "their-gz": run(9, 200), "their-zst": run(9, 100)}
     some = {"ours": run(2, 5), "their-gz": run(8, 180), "their-zst": run(1, 10)}
-    assert incrementalpeers.figures(full, some) == {
+    assert incremental_peers.figures(full, some) == {
         "incremental_vs_pgbackrest": 4.0,
         "incremental_vs_pgbackrest_zstd": 0.5,
         "incremental_size_ratio": 0.5,
@@ -65,7 +66,7 @@ def test_ratios_of_increments() -> None:
         "pgbackrest_zstd_incremental_size_vs_full": 0.1,
     }
     with pytest.raises(DevError, match="that is a full one"):
-        incrementalpeers.figures(full, {**some, "ours": run(2, 90)})
+        incremental_peers.figures(full, {**some, "ours": run(2, 90)})
 
 
 def test_a_backup_that_left_the_data_out_is_no_fast_one() -> None:
@@ -120,7 +121,7 @@ def test_a_peer_that_fails_takes_no_finished_figure_with_it(
     monkeypatch.setattr(backup, "Bed", Bed)
     monkeypatch.setattr(backup, "barman", SimpleNamespace(physical=fails))
     rates = [("theirs_segments_per_s", 7.0)]
-    monkeypatch.setattr(backup, "walpeers", SimpleNamespace(measure=lambda *_: rates))
+    monkeypatch.setattr(backup, "wal_peers", SimpleNamespace(measure=lambda *_: rates))
     before = signal.getsignal(signal.SIGTERM)
     try:
         assert backup.main(["--parts", "physical", "barman", "walpeers", "logical"]) == 1
@@ -154,7 +155,7 @@ def test_increments_are_of_a_server_of_their_own_size(
     monkeypatch.setattr(backup, "files_in", lambda _: 2_000_000_000)
     monkeypatch.setattr(backup, "Bed", Bed)
     monkeypatch.setattr(backup, "barman", SimpleNamespace(physical=lambda _: (run(20), run(6))))
-    monkeypatch.setattr(backup, "incrementalpeers", SimpleNamespace(measure=increments))
+    monkeypatch.setattr(backup, "incremental_peers", SimpleNamespace(measure=increments))
     before = signal.getsignal(signal.SIGTERM)
     try:
         assert backup.main(["--parts", *parts]) == 0

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.commandline import Ended, place, positive
+from bench.common.commandline import Ended, place, positive
 from bench.environment import CALLED_FROM
 from dev.host import DevError
 
@@ -67,7 +67,7 @@ def test_a_second_kill_does_not_end_what_heals_after_the_first() -> None:
 LOSES_ITS_TERMINAL = """
 import os, pty, signal, sys, time
 from pathlib import Path
-from bench.commandline import Ended
+from bench.common.commandline import Ended
 
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup it is ignored, and so in all that begins there
 pid, terminal = pty.fork()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from bench import contenders
+from bench.common import contenders
 from bench.history import scene
 from dev import cluster
 from dev.kubebox import cluster as lifecycle

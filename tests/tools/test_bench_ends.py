@@ -13,11 +13,13 @@ from typing import Any
 
 import pytest
 
-from bench import creation, incremental, steady, throughput
-from bench.figures import Figures, Gap
+from bench.availability import false_failovers
+from bench.availability.false_failovers import Reign
+from bench.backups import incremental
+from bench.cluster import creation, throughput
+from bench.common.timed import Run
+from bench.common.write_gaps import Figures, Gap
 from bench.history import __main__ as history
-from bench.steady import Reign
-from bench.timed import Run
 from dev.host import DevError
 
 
@@ -81,7 +83,7 @@ class Writer:
 def test_a_steady_run_that_is_killed_tells_what_it_saw(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def watch(_: object, __: object, beside: steady.Beside, seen: list[Reign], **___: object) -> None:
+    def watch(_: object, __: object, beside: false_failovers.Beside, seen: list[Reign], **___: object) -> None:
         seen.append(Reign("b", 8))
         beside.tps.append(99.6)
         os.kill(os.getpid(), signal.SIGTERM)
@@ -95,16 +97,16 @@ def test_a_steady_run_that_is_killed_tells_what_it_saw(
     )
     cluster.kubectl.apply = cluster.kubectl.delete = lambda *_, **__: None
     ours = SimpleNamespace(prepare=lambda: None, cluster=cluster, images={"postgres": "i"})
-    monkeypatch.setattr(steady, "kubernetes", lambda _: None)
-    monkeypatch.setattr(steady, "Backed", lambda *_: ours)
-    monkeypatch.setattr(steady, "wait", lambda *_, **__: None)
-    monkeypatch.setattr(steady, "Pgbench", lambda *_: SimpleNamespace(prepare=lambda _: None))
-    monkeypatch.setattr(steady, "Load", Writer)
-    monkeypatch.setattr(steady, "reign", lambda _: Reign("a", 7))
-    monkeypatch.setattr(steady, "watch", watch)
-    monkeypatch.setattr(steady.Beside, "transactions", lambda _: None)
-    monkeypatch.setattr(steady.Beside, "back_up", lambda _: None)
-    assert steady.main(["--burn", "0"]) == 143
+    monkeypatch.setattr(false_failovers, "kubernetes", lambda _: None)
+    monkeypatch.setattr(false_failovers, "Backed", lambda *_: ours)
+    monkeypatch.setattr(false_failovers, "wait", lambda *_, **__: None)
+    monkeypatch.setattr(false_failovers, "Pgbench", lambda *_: SimpleNamespace(prepare=lambda _: None))
+    monkeypatch.setattr(false_failovers, "Load", Writer)
+    monkeypatch.setattr(false_failovers, "reign", lambda _: Reign("a", 7))
+    monkeypatch.setattr(false_failovers, "watch", watch)
+    monkeypatch.setattr(false_failovers.Beside, "transactions", lambda _: None)
+    monkeypatch.setattr(false_failovers.Beside, "back_up", lambda _: None)
+    assert false_failovers.main(["--burn", "0"]) == 143
     told = last(capsys)
     assert (told["failovers"], told["holders"], told["pgbench_tps"]) == (1, ["a", "b"], [100])
     assert (told["longest_gap_s"], told["acknowledged"], told["error"]) == (1.5, 700, "ended by SIGTERM")

@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 
 from bench import failover
-from bench.contenders import cluster_name, replaced
+from bench.availability.faults import FAULTS, REQUIRED
+from bench.availability.placement import wanted
+from bench.availability.records import line
+from bench.common.contenders import cluster_name, replaced
+from bench.common.write_gaps import Figures, Gap
 from bench.failover import earlier, faults, main, missing, over, parser, told
-from bench.faults import FAULTS, REQUIRED
-from bench.figures import Figures, Gap
 from bench.patroni.cluster import Patroni, whole
 from bench.patroni.manifests import SETTINGS, configuration
-from bench.places import wanted
-from bench.records import line
 from dev.host import DevError
 from tests.tools.test_bench_records import RUN
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench.client import Run
-from bench.figures import SECOND, Attempt, figures, longest_gap, parse
+from bench.common.client import Run
+from bench.common.write_gaps import SECOND, Attempt, figures, longest_gap, parse
 
 
 def at(*seconds: float) -> list[int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.load import Load
+from bench.common.load import Load
 from dev.product import Database
 
 

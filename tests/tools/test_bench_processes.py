@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.processes import Process, agent, backend, first_process, pod_processes, postmaster, servers
+from bench.common.processes import Process, agent, backend, first_process, pod_processes, postmaster, servers
 
 UID = "0a1b2c3d-1111-2222-3333-444455556666"
 V1 = f"12:memory:/kubebox/node1/kubepods/burstable/pod{UID}/abc\n1:name=systemd:/\n"

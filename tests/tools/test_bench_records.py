@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from bench.figures import Figures, Gap
-from bench.records import Record, line, markdown, parse, percentile, readable, record, summary
+from bench.availability.records import Record, line, markdown, parse, percentile, readable, record, summary
+from bench.common.write_gaps import Figures, Gap
 
 RUN = Record(
     product="matriarch",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.steady import BURN, Ticks, burning, busy, ticks
+from bench.availability.false_failovers import BURN, Ticks, burning, busy, ticks
 
 STAT = "cpu  100 20 30 400 50 6 7 8 0 0\ncpu0 1 2 3 4 5 6 7 8 0 0\n"
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.plain import OF_THE_CLUSTER, objects, settings_file
-from bench.processes import Process
-from bench.throughput import companions, order, ratios, transactions, usage
+from bench.cluster.plain_postgresql import OF_THE_CLUSTER, objects, settings_file
+from bench.cluster.throughput import companions, order, ratios, transactions, usage
+from bench.common.processes import Process
 from dev.host import DevError
 
 SAID = """\

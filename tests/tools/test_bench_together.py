@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from bench import together
-from bench.faults import Direction
-from bench.together import Shared, calm, measure
+from bench.availability import parallel_series
+from bench.availability.faults import Direction
+from bench.availability.parallel_series import Shared, calm, measure
 from dev.host import DevError
 
 
@@ -71,12 +71,12 @@ def test_nothing_is_struck_for_some_alone_and_healing_waits_for_nobody_in_vain()
 
 @pytest.fixture(autouse=True)
 def _no_turn_waits_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(together, "calm", lambda ended: ended.wait(0.02))
+    monkeypatch.setattr(parallel_series, "calm", lambda ended: ended.wait(0.02))
 
 
 def test_a_run_begins_when_the_processors_have_time(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks = [(0, 0), (10, 200), (10, 200), (110, 400), (0, 0)]
-    monkeypatch.setattr(together, "_ticks", lambda: ticks.pop(0))
+    monkeypatch.setattr(parallel_series, "_ticks", lambda: ticks.pop(0))
     at_once: Any = SimpleNamespace(wait=lambda _: False)
     calm(at_once)
     assert len(ticks) == 1, "a twentieth was not enough, and half was"

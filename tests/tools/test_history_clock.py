@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.common.processes import Process
 from bench.history import clock
-from bench.processes import Process
 from dev.host import DevError
 
 pytestmark = pytest.mark.skipif(

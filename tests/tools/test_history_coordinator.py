@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from bench.common.processes import Process
 from bench.history import coordinator
 from bench.history.coordinator import Hunt
 from bench.history.scene import Place
-from bench.processes import Process
 from matriarch.common.log_lines import format_line
 from matriarch.decide.ha.transitions import LoggedTransition, render
 from model.replay import MARK

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bench.common.processes import Process
 from bench.history import schedule
 from bench.history.__main__ import read
 from bench.history.faults import FAULTS
@@ -19,7 +20,6 @@ from bench.history.ops import SECOND, Op
 from bench.history.report import summary, table
 from bench.history.scene import backends, postmaster, titled
 from bench.history.session import SlowError, outcome_of
-from bench.processes import Process
 
 SEEDS = st.integers(0, 2**31)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.load import Load
+from bench.common.load import Load
 from dev import install
 from dev.cluster import Ground
 from dev.kubectl import Kubectl, Object, wait

@@ -7,7 +7,7 @@ import subprocess
 import asyncpg
 import pytest
 
-from bench.security import CATALOG_VERSIONS
+from bench.security.overhead import CATALOG_VERSIONS
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.controller import sql

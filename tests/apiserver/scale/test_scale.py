@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.scale_copies import read_namespace
-from bench.scale_fleet import Fleet, SimulatedCluster
+from bench.scale.copies import read_namespace
+from bench.scale.fleet import Fleet, SimulatedCluster
 from dev.host import PROJECT
 from matriarch.controller.cluster import status
 from matriarch.controller.cluster.health_check import KIND, check_health
@@ -180,7 +180,9 @@ async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
 def test_the_benchmark_runs(tmp_path: Path) -> None:
     results = tmp_path / "scale.jsonl"
     arguments = ["--clusters", "20", "--stuck", "2", "--seconds", "3", "--changes", "4", "--results", str(results)]
-    subprocess.run([sys.executable, "-m", "bench.scale", *arguments], cwd=PROJECT, check=True, timeout=600)
+    subprocess.run(
+        [sys.executable, "-m", "bench.scale.many_clusters", *arguments], cwd=PROJECT, check=True, timeout=600
+    )
     healthy, stuck = map(json.loads, results.read_text().splitlines())
     assert (healthy["clusters"], healthy["ready"], healthy["reaction_s"]["samples"]) == (20, 20, 4)
     assert healthy["peak_rss_mib"] >= healthy["rss_mib"] > 0

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from bench.security import CATALOG_VERSIONS
+from bench.security.overhead import CATALOG_VERSIONS
 from matriarch.api.search import RECOPY
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable

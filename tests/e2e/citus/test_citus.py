@@ -7,8 +7,8 @@ import os
 import asyncpg
 import pytest
 
-from bench.client import Resolver
-from bench.faults import FAULTS, Victim, struck
+from bench.availability.faults import FAULTS, Victim, struck
+from bench.common.client import Resolver
 from dev import images
 from dev.kubectl import holds, wait
 from dev.product import Cluster, Database, resource

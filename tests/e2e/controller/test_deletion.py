@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.load import Load
+from bench.common.load import Load
 from dev.kubectl import Kubectl, condition, wait
 from dev.product import Cluster
 from tests.e2e.fixtures import Operator

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import API_AWAY, FAULTS
-from bench.runs import Bench
+from bench.availability.faults import API_AWAY, FAULTS
+from bench.availability.runs import Bench
 from bench.stability.cases import CASES
 from bench.stability.trial import run_trial
 from dev.cluster import Nodes

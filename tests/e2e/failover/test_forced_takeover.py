@@ -10,8 +10,8 @@ import sys
 
 import pytest
 
-from bench.faults import Nodes
-from bench.processes import pod_processes
+from bench.availability.faults import Nodes
+from bench.common.processes import pod_processes
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from tests.e2e.inside import Inside, condition_of, wait_condition

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import FAULTS, Nodes, Victim
+from bench.availability.faults import FAULTS, Nodes, Victim
 from dev.cluster import Ground
 from dev.kubectl import wait
 from dev.product import Cluster

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.faults import Nodes
+from bench.availability.faults import Nodes
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from matriarch.postgres.lsn import parse_lsn, segment_start

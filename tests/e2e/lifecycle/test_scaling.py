@@ -8,7 +8,7 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from bench.load import Load
+from bench.common.load import Load
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster, Database
 

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from bench.client import CLIENT_ERRORS
-from bench.load import Load
+from bench.common.client import CLIENT_ERRORS
+from bench.common.load import Load
 from dev.codepal import data, schema
 from dev.kubectl import KubectlError, condition, holds, wait
 from dev.product import Cluster, one_shot, resource, s3_store

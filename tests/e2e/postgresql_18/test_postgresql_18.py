@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import FAULTS, Nodes
-from bench.runs import Bench
+from bench.availability.faults import FAULTS, Nodes
+from bench.availability.runs import Bench
 from dev.cluster import Ground
 from dev.kubectl import Kubectl, Object
 from dev.ownership import own_namespace

@@ -18,7 +18,7 @@ from urllib.parse import quote
 import asyncpg
 import pytest
 
-from bench.processes import pod_processes
+from bench.common.processes import pod_processes
 from dev import cluster as dev_cluster
 from dev.kubectl import Kubectl, KubectlError, Object, holds, wait
 from dev.product import Cluster, Database, one_shot, resource, s3_store

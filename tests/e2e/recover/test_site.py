@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from bench.load import Load
+from bench.common.load import Load
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster
 from tests.e2e.fixtures import Operator

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from bench.load import Load
+from bench.common.load import Load
 from dev import cluster, install
 from dev.dump import dump
 from dev.host import PROJECT

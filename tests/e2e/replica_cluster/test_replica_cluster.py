@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.load import Load
+from bench.common.load import Load
 from dev.kubectl import Kubectl, KubectlError, wait
 from dev.product import Cluster
 from tests.e2e.fixtures import Operator

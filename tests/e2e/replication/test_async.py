@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from bench.faults import FAULTS, Nodes
-from bench.load import Load
-from bench.runs import Bench
+from bench.availability.faults import FAULTS, Nodes
+from bench.availability.runs import Bench
+from bench.common.load import Load
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
 from tests.e2e.inside import condition_of, wait_condition

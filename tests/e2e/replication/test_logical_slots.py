@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.faults import FAULTS, Victim, struck
-from bench.load import Load
+from bench.availability.faults import FAULTS, Victim, struck
+from bench.common.load import Load
 from dev import rootfs
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster

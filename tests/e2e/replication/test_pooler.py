@@ -15,10 +15,10 @@ from typing import Any
 import asyncpg
 import pytest
 
-from bench.faults import FAULTS, Nodes, Victim, pooler_node
-from bench.load import Load
-from bench.places import place_operator, place_primary
-from bench.processes import pod_processes
+from bench.availability.faults import FAULTS, Nodes, Victim, pooler_node
+from bench.availability.placement import place_operator, place_primary
+from bench.common.load import Load
+from bench.common.processes import pod_processes
 from dev.kubectl import Object, condition, holds, wait
 from dev.product import Cluster, Database
 from tests.e2e.failover.test_switchover import another

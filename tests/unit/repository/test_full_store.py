@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.fulldisk import fill
+from bench.availability.full_disk import fill
 from dev.host import run, succeeds
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bench.scale_fleet import SimulatedCluster
+from bench.scale.fleet import SimulatedCluster
 from matriarch.controller.cluster.fingerprint import fingerprint
 from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.ha.lease import without_wal_positions

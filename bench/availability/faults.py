@@ -1,0 +1,305 @@
+"""The faults of the failover bench: how each one strikes the primary, and what heals it.
+
+Processes are killed from the host, which sees those of every pod. On a cluster that runs elsewhere only the faults that
+go through the API can be had, and the rest say so.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal, Protocol
+
+from bench.availability.full_disk import FullDisk
+from bench.availability.placement import holds_ready, place_primary
+from bench.common import processes as pods
+from bench.history.hang import hang
+from bench.history.scene import locate
+from dev.host import DevError
+from dev.kubectl import wait
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    from bench.common.contender import Contender
+    from dev.product import Database
+
+Direction = Literal["both", "in", "out"]
+
+CUT = 20.0  # seconds that a cut lasts, at least
+API_AWAY = 90.0  # seconds that the API server is stopped
+LONGEST_FREEZE = 150.0  # seconds; longer than a run waits for writes to resume
+ROUTES_AGAIN = 60.0
+"""Seconds until every kube-proxy has heard from an API server that was away: it asks again after 30 s at most, and a
+random time as long (client-go's reflector). Until then a node sends clients where they went before."""
+RESTED = 15.0
+"""Seconds after a full volume, so that two runs take more than a minute: an instance hands over for want of room once
+in that time, and the run after the next may strike it again."""
+
+
+class Nodes(Protocol):
+    """What a local Kubernetes can do to its own machines. `dev` has the real one."""
+
+    def cut(self, node: str, direction: Direction = "both") -> None: ...
+    def heal(self, node: str) -> None: ...
+    def kill_node(self, node: str) -> None: ...
+    def start_node(self, node: str) -> None: ...
+    def stop_api(self) -> None: ...
+    def start_api(self) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Victim:
+    """The cluster that is struck, at its present primary."""
+
+    cluster: Contender
+    instance: str
+    nodes: Nodes | None
+    through: Callable[[], Database] | None = None  # how the clients connect, if not directly
+
+    @property
+    def node(self) -> str:
+        return self.cluster.node_of(self.instance)
+
+    def local(self) -> Nodes:
+        if self.nodes is None:
+            raise DevError("this fault needs the local Kubernetes: on a cluster elsewhere its nodes are out of reach")
+        return self.nodes
+
+    def processes(self) -> list[pods.Process]:
+        return pods.pod_processes(self.cluster.pod(self.instance)["metadata"]["uid"])
+
+    def delete(self, *flags: str) -> None:
+        self.cluster.kubectl.run("delete", "pod", self.instance, "-n", self.cluster.namespace, "--wait=false", *flags)
+
+
+def _nothing() -> None:
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class Blow:
+    """One fault that is ready to fall: all that takes time was looked up before."""
+
+    strike: Callable[[], None]
+    heal: Callable[[], None] = _nothing
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A kind of blow. `hold`: how many seconds it lasts at least before it is healed; 0 for what is over by itself.
+    `settle`: how many seconds after that the next run may begin, at the earliest."""
+
+    name: str
+    about: str
+    prepare: Callable[[Victim], Blow]
+    hold: float = 0.0
+    settle: float = 0.0
+    stalls: bool = False  # detected by `stallTimeout`, which grows when one cluster is fenced repeatedly
+
+    @property
+    def at_node(self) -> bool:
+        return self.name.startswith("node-")
+
+    @property
+    def needs_pooler(self) -> bool:
+        return self.name.startswith("pooler-")
+
+    @property
+    def strikes_all(self) -> bool:
+        """Whether other clusters of the same Kubernetes meet it too."""
+        return self.at_node or self.name.startswith("api-")
+
+
+def _pid(pid: int | None, what: str) -> int:
+    if pid is None:
+        raise DevError(f"{what} is not among this machine's processes: the pod runs elsewhere, or is not up")
+    return pid
+
+
+def _kill(pid: int | None, what: str) -> Blow:
+    found = _pid(pid, what)
+    return Blow(lambda: os.kill(found, signal.SIGKILL))
+
+
+def _postmaster(victim: Victim) -> Blow:
+    return _kill(pods.postmaster(victim.processes()), f"the postmaster of {victim.instance}")
+
+
+def _backend(victim: Victim) -> Blow:
+    user = victim.cluster.database().user
+    return _kill(pods.backend(victim.processes(), user), f"a session of {user} at {victim.instance}")
+
+
+def _agent(victim: Victim) -> Blow:
+    return _kill(pods.agent(victim.processes(), victim.cluster.agent), f"the agent of {victim.instance}")
+
+
+def _pid1(victim: Victim) -> Blow:
+    return _kill(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
+
+
+def _signal_all(pids: list[int], number: signal.Signals) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+def _freeze(victim: Victim) -> Blow:
+    """The postmaster first, so that it starts nothing while its children are stopped one by one."""
+    frozen: list[int] = []
+
+    def strike() -> None:
+        first = _pid(pods.postmaster(victim.processes()), f"the postmaster of {victim.instance}")
+        _signal_all([first], signal.SIGSTOP)
+        frozen.extend(p.pid for p in pods.servers(victim.processes()))
+        _signal_all(frozen, signal.SIGSTOP)
+
+    return Blow(strike, lambda: _signal_all(frozen, signal.SIGCONT))
+
+
+def _freeze_disk(victim: Victim) -> Blow:
+    victim.local()
+    volume, frozen = locate(victim.cluster, victim.instance).volume, contextlib.ExitStack()
+
+    def strike() -> None:
+        frozen.callback(hang(volume, limit=LONGEST_FREEZE))
+
+    return Blow(strike, frozen.close)
+
+
+def _cut(direction: Direction) -> Callable[[Victim], Blow]:
+    def prepare(victim: Victim) -> Blow:
+        nodes, node = victim.local(), victim.node
+        return Blow(lambda: nodes.cut(node, direction), lambda: nodes.heal(node))
+
+    return prepare
+
+
+def pooler_node(cluster: Contender, pooled: Database) -> str:
+    """Wait until all write poolers are ready, and return the node of the one that this machine's clients stick to."""
+
+    def node() -> str | None:
+        poolers = cluster.kubectl.list("pod", cluster.namespace, "matriarch.dev/pooler=rw")
+        if not all(map(holds_ready, poolers)):
+            return None
+        time.sleep(2.0)  # kube-proxy adds a Pod that has just become ready
+        address = pooled.value("SELECT host(inet_client_addr())")
+        return next((p["spec"]["nodeName"] for p in poolers if p["status"]["podIP"] == address), None)
+
+    return wait("the clients' pooler Pod", node, timeout=120)
+
+
+def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
+    def prepare(victim: Victim) -> Blow:
+        if victim.through is None:
+            raise DevError("this fault needs clients that connect through a pooler")
+        cluster, nodes = victim.cluster, victim.local()
+        node = pooler_node(cluster, victim.through())
+        candidates = (victim.node, *map(cluster.node_of, cluster.instances()))
+        place_primary(cluster, node if with_primary else next(n for n in candidates if n != node))
+        return Blow(lambda: nodes.cut(node), lambda: nodes.heal(node))
+
+    return prepare
+
+
+def _node_kill(victim: Victim) -> Blow:
+    nodes, node = victim.local(), victim.node
+    return Blow(lambda: nodes.kill_node(node), lambda: nodes.start_node(node))
+
+
+def _api_down(victim: Victim) -> Blow:
+    nodes = victim.local()
+    return Blow(nodes.stop_api, nodes.start_api)
+
+
+def _api_down_crash(victim: Victim) -> Blow:
+    nodes, crash = victim.local(), _postmaster(victim)
+
+    def strike() -> None:
+        nodes.stop_api()
+        time.sleep(1.0)
+        crash.strike()
+
+    return Blow(strike, nodes.start_api)
+
+
+def _disk_full(victim: Victim) -> Blow:
+    first = _pid(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
+    disk = FullDisk(first, victim.cluster.volume, victim.cluster.database())
+    return Blow(disk.fill, disk.free)
+
+
+def _switchover(victim: Victim) -> Blow:
+    wanted = next(name for name in victim.cluster.instances() if name != victim.instance)
+    return Blow(lambda: victim.cluster.hand_over(wanted))
+
+
+FAULTS: Mapping[str, Fault] = {
+    fault.name: fault
+    for fault in (
+        Fault("postmaster-kill", "the primary's postmaster is killed with -9", _postmaster),
+        Fault("backend-kill", "one session's process at the primary is killed with -9", _backend),
+        Fault("agent-kill", "the process that decides beside the primary is killed with -9", _agent),
+        Fault("pid1-kill", "PID 1 of the primary's container is killed with -9", _pid1),
+        Fault(
+            "postmaster-freeze", "every PostgreSQL process of the primary is stopped by SIGSTOP", _freeze, stalls=True
+        ),
+        Fault("disk-freeze", "the primary's volume accepts no writes (fsfreeze)", _freeze_disk, stalls=True),
+        Fault("pod-delete", "the primary's pod is deleted with its grace", lambda v: Blow(v.delete)),
+        Fault(
+            "pod-delete-now",
+            "the primary's pod is deleted with grace 0",
+            lambda v: Blow(lambda: v.delete("--grace-period=0", "--force")),
+        ),
+        Fault("node-cut", "the primary's node is cut off silently, both ways", _cut("both"), hold=CUT),
+        Fault(
+            "node-cut-one-way",
+            "what the primary's node sends is lost, all that is sent to it arrives",
+            _cut("out"),
+            CUT,
+        ),
+        Fault("node-cut-in", "nothing reaches the primary's node, all that it sends arrives", _cut("in"), hold=CUT),
+        Fault("node-kill", "every process of the primary's node is killed and its link cut", _node_kill, hold=CUT),
+        Fault("api-down", f"the API server is stopped for {API_AWAY:.0f} s", _api_down, API_AWAY, ROUTES_AGAIN),
+        Fault(
+            "api-down-crash",
+            f"the API server is stopped for {API_AWAY:.0f} s, and a second later the postmaster is killed with -9",
+            _api_down_crash,
+            API_AWAY,
+            ROUTES_AGAIN,
+        ),
+        Fault("disk-full", "the primary's volume is filled while WAL goes on being written", _disk_full, CUT, RESTED),
+        Fault("switchover", "another instance is asked for as primary", _switchover),
+        Fault("pooler-node-cut", "the node of the clients' pooler is cut off", _cut_pooler(with_primary=False)),
+        Fault("pooler-primary-cut", "the same, with the primary on that node", _cut_pooler(with_primary=True)),
+    )
+}
+
+REQUIRED = tuple(
+    name
+    for name, fault in FAULTS.items()
+    if not fault.needs_pooler and name not in {"node-cut-in", "node-kill", "api-down-crash"}
+)
+"""The faults of `--fault all`; the others can be asked for by name."""
+
+
+@contextlib.contextmanager
+def struck(fault: Fault, victim: Victim) -> Iterator[int]:
+    """Strikes, gives the instant of the blow (ns of CLOCK_MONOTONIC), holds for the fault's time, and heals.
+
+    Healing happens whatever went wrong in between: a bench that dies must not leave a cut node behind.
+    """
+    blow = fault.prepare(victim)
+    at = time.monotonic_ns()
+    try:
+        blow.strike()
+        yield at
+        left = fault.hold - (time.monotonic_ns() - at) / 1e9
+        if left > 0:
+            time.sleep(left)
+    finally:
+        blow.heal()

@@ -1,0 +1,63 @@
+"""One cluster's runs, one after the other: each is kept as soon as it is over, and the next finds the cluster whole."""
+
+from __future__ import annotations
+
+import datetime as dt
+import os
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from bench.availability.faults import FAULTS
+from bench.availability.records import Record, line, record
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from bench.availability.runs import Bench
+
+
+class Recover(Protocol):
+    """What is done to a cluster between two runs; `healed`: it was whole again without a hand."""
+
+    def __call__(self, *, healed: bool) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """`product`, `settings` and `revision` go into every record, and that into `found` and to the end of `file`."""
+
+    bench: Bench
+    recover: Recover
+    product: str
+    settings: str
+    revision: str
+    file: Path
+    found: list[Record]
+
+    def run(self, fault: str, *, place: str | None = None) -> None:
+        """One run, with the primary on the node `place` if that is given. Raises DevError when it can't be made."""
+        if FAULTS[fault].stalls and self.product == "matriarch":
+            self.recover(healed=False)  # a new cluster, so that the run measures a first fence
+        seen = self.bench.run(FAULTS[fault], place=place)
+        kept = record(
+            seen,
+            product=self.product,
+            settings=self.settings,
+            fault=fault,
+            healed=self.bench.healed,
+            read=self.bench.read,
+            at=dt.datetime.now(dt.UTC).isoformat(timespec="seconds"),
+            revision=self.revision,
+            load=os.getloadavg()[0],
+        )
+        self.found.append(kept)
+        self.file.parent.mkdir(parents=True, exist_ok=True)
+        with self.file.open("a") as file:
+            file.write(line(kept))
+        self.recover(healed=self.bench.healed)
+
+
+def taking_turns(due: Mapping[str, int]) -> list[str]:
+    """Each fault as often as it is due, in turns, so that what else happens on the machine meets all alike."""
+    return [fault for made in range(max(due.values(), default=0)) for fault, count in due.items() if count > made]

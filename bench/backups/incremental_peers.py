@@ -1,0 +1,133 @@
+"""An incremental backup of the same changes by Matriarch and by pgBackRest, and the restore of each chain.
+
+Both back up the PostgreSQL that ships, since ours needs the WAL summaries that came with 17. Debian 12's pgBackRest
+(2.45) knows no such server, so that the one of the image's Debian is fetched, once. With its defaults it stores every
+file again that changed; with zstd it also gets its bundles and blocks, and stores the changed blocks alone. Debian 12's
+barman-cloud (3.4) has no incremental backups.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from bench.backups import incremental
+from bench.backups.peers import Bed, check, files_in
+from dev import base, rootfs
+from dev.host import CACHE, DevError, lock, run
+from dev.hostconfig import debian_archives
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from bench.common.timed import Run
+    from dev.s3 import S3Server
+
+LARGEST = 2.0  # GB: six backups and two restores, which are not to grow with what the other parts measure
+TOUCHED = 2.0  # per cent of the table's stretches
+
+
+def fetched() -> Path:
+    """The pgBackRest of the image's Debian, as a program that only runs with that Debian's libraries."""
+    folder = CACHE / "peers" / base.SUITE
+    with lock(CACHE / "peers.lock"):
+        if not folder.exists():
+            folder.parent.mkdir(exist_ok=True)
+            with tempfile.TemporaryDirectory(dir=folder.parent) as name:
+                _download(Path(name))
+                (Path(name) / "unpacked").rename(folder)
+    return folder / "usr" / "bin" / "pgbackrest"
+
+
+def _download(folder: Path) -> None:
+    archive = debian_archives().main
+    if archive is None:
+        raise DevError("apt's sources name no Debian archive to get pgBackRest from")
+    keys = rootfs.ensure().path / "usr/share/keyrings/debian-archive-keyring.gpg"
+    (folder / "sources.list").write_text(f"deb [signed-by={keys}] {archive} {base.SUITE} main\n")
+    for name in ("lists", "cache"):
+        (folder / name / "partial").mkdir(parents=True)
+    # Lists of its own: this machine's apt is not to see another release's packages.
+    settings = {
+        "Dir::Etc::SourceList": folder / "sources.list",
+        "Dir::Etc::SourceParts": "/dev/null",
+        "Dir::State::Lists": folder / "lists",
+        "Dir::Cache": folder / "cache",
+        "APT::Sandbox::User": "root",
+    }
+    apt = ["apt-get", "-q", *(f"-o{name}={value}" for name, value in settings.items())]
+    run(*apt, "update")
+    run(*apt, "download", "pgbackrest", cwd=folder)
+    (package,) = folder.glob("*.deb")
+    run("dpkg-deb", "-x", package, folder / "unpacked")
+
+
+def install(program: Path, root: Path, wrapper: Path) -> None:
+    """`wrapper` runs it with the image's libraries, but outside of its files, where `localhost` has no address."""
+    (loader,) = root.glob("usr/lib/*/ld-linux-*.so.*")
+    # It starts its helpers by the name that it was called by.
+    wrapper.write_text(f'#!/bin/sh\nexec {loader} --library-path {loader.parent} --argv0 "$0" {program} "$@"\n')
+    wrapper.chmod(0o755)
+
+
+def measure(
+    store: S3Server, folder: Path, size: float, jobs: int, level: int, blocks_only: bool
+) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
+    """Bytes of the server's files, the runs, and their figures: of the backups first, and then of the restores."""
+    incremental.tools(folder / "bin")  # first on the path from here on, so before Debian 12's pgBackRest
+    install(fetched(), rootfs.ensure().path, folder / "bin" / "pgbackrest")
+    print("barman-cloud: not measured, since Debian's 3.4 has no incremental backups", file=sys.stderr, flush=True)
+    zstd = ["--compress-type=zst", f"--compress-level={level}", "--repo1-bundle", "--repo1-block"]
+    peers = {
+        "their-gz": ("pgBackRest gz default", ["--compress-type=gz"]),
+        "their-zst": (f"pgBackRest zst {level} with blocks", zstd),
+    }  # by their buckets
+    if blocks_only:
+        del peers["their-gz"]
+    with incremental.filled(folder / "p", min(size, LARGEST)) as (server, rows):
+        held = files_in(server.folder / "data")
+        bed = Bed(server.folder, server.folder / "data", store, jobs, level)
+        ours = incremental.Ours(store, server, jobs, level)
+
+        def all_of(kind: str, option: str) -> dict[str, Run]:
+            runs = {"ours": ours.backup(f"Matriarch, {kind}")}
+            for bucket, (name, how) in peers.items():
+                runs[bucket] = bed.pgbackrest_backup(
+                    f"{name}, {kind}", bucket, f"--type={option}", *how, f"--process-max={jobs}"
+                )
+            return runs
+
+        for bucket in peers:
+            bed.bucket(bucket)
+            bed.pgbackrest_stanza(bucket)
+        full = all_of("full", "full")
+        incremental.change(server, rows, TOUCHED)
+        some = all_of("incremental", "incr")
+        yield held, [*full.values(), *some.values()], figures(full, some)
+        if not blocks_only:
+            restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
+            check(restored)
+            shutil.rmtree(restored)
+            theirs = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
+            ratio = round(theirs.seconds / restore.seconds, 2)
+            yield held, [restore, theirs], {"incremental_restore_vs_pgbackrest": ratio}
+    for bucket in ("ours", *peers):
+        bed.emptied(bucket)
+
+
+def figures(full: Mapping[str, Run], some: Mapping[str, Run]) -> dict[str, float]:
+    """`some` are the incremental ones; of ours, of pgBackRest with its defaults, and with zstd and blocks."""
+    if some["ours"].stored > full["ours"].stored / 2:
+        raise DevError(f"the incremental backup stored {some['ours'].stored} bytes: that is a full one")
+    ratios = {
+        "incremental_size_ratio": round(some["ours"].stored / some["their-zst"].stored, 3),
+        "incremental_size_vs_full": round(some["ours"].stored / full["ours"].stored, 3),
+    }
+    for bucket, peer in (("their-gz", "pgbackrest"), ("their-zst", "pgbackrest_zstd")):
+        if bucket in some:
+            ratios[f"incremental_vs_{peer}"] = round(some[bucket].seconds / some["ours"].seconds, 2)
+            ratios[f"{peer}_incremental_size_vs_full"] = round(some[bucket].stored / full[bucket].stored, 3)
+    return ratios

@@ -1,0 +1,1 @@
+"""Benchmarks of one cluster: creation, throughput, major upgrade and online import."""

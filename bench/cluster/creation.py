@@ -1,0 +1,94 @@
+"""How long a new cluster takes: from `kubectl apply` to three instances ready and a first write acknowledged.
+
+    python -m bench.cluster.creation --runs 5
+
+Images are present on the nodes; volumes are made by the cluster's default storage class. Uses the demo's Kubernetes
+when that is up, else one of the benches' own, and installs the operator of the present sources.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import statistics
+import sys
+import time
+import uuid
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from bench.common.commandline import Ended, positive
+from bench.common.contenders import kubernetes
+from dev import install
+from dev.kubectl import Kubectl
+from dev.product import Cluster
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+TARGET = 25.0
+
+
+@dataclass(frozen=True, slots=True)
+class Creation:
+    """Seconds since `kubectl apply` began."""
+
+    ready: float
+    written: float
+
+
+def measure(kubectl: Kubectl, instances: int, timeout: float = 300) -> Creation:
+    """Makes a cluster in a namespace of its own, measures, and removes it with its volumes."""
+    namespace = f"creation-{uuid.uuid4().hex[:6]}"
+    kubectl.run("create", "namespace", namespace)
+    cluster = Cluster(kubectl, namespace, "fresh")
+    try:
+        started = time.monotonic()
+        cluster.apply(instances=instances, deletionPolicy="Delete")
+        cluster.wait_ready(timeout=timeout)
+        ready = time.monotonic() - started
+        cluster.database().execute("CREATE TABLE first (); INSERT INTO first DEFAULT VALUES")
+        return Creation(ready, time.monotonic() - started)
+    finally:
+        kubectl.delete("databasecluster", cluster.name, namespace)
+        kubectl.run("delete", "namespace", namespace, "--wait=false")
+
+
+def report(seen: Sequence[Creation], instances: int) -> str:
+    """A Markdown table with one line."""
+    ready = [one.ready for one in seen]
+    written = [one.written for one in seen]
+    cells = (f"{len(seen)}", f"{min(ready):.1f}", f"{statistics.median(ready):.1f}", f"{max(ready):.1f}")
+    return "\n".join(
+        (
+            "| instances | runs | ready: min | median | max | first write: median | target |",
+            "|---:|---:|---:|---:|---:|---:|---:|",
+            f"| {instances} | {' | '.join(cells)} | {statistics.median(written):.1f} | {TARGET:.0f} |",
+        )
+    )
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Entry point."""
+    parser = argparse.ArgumentParser(prog="python -m bench.cluster.creation", description=__doc__.split("\n\n")[0])
+    parser.add_argument("--runs", type=positive, default=5)
+    parser.add_argument(
+        "--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)"
+    )
+    parser.add_argument("--instances", type=positive, default=3)
+    args = parser.parse_args(arguments)
+    seen: list[Creation] = []
+    with Ended("creation") as ended:
+        ground = kubernetes(args.name)
+        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+        kubectl = Kubectl(ground.kubeconfig)
+        for number in range(args.runs):
+            seen.append(measure(kubectl, args.instances))
+            print(f"run {number + 1}: ready after {seen[-1].ready:.1f} s", file=sys.stderr, flush=True)
+    if seen:
+        print(report(seen, args.instances))
+    return ended.code
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,210 @@
+"""Where the bench runs, and the two clusters that it can put there: ours and the peer's."""
+
+from __future__ import annotations
+
+import platform
+import threading
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+from urllib.parse import urlsplit, urlunsplit
+
+from bench.availability.runs import WHOLE
+from bench.history import archiving
+from bench.history.scene import revive
+from bench.patroni.cluster import Patroni
+from dev import cluster as grounds
+from dev import install
+from dev.host import PROJECT, DevError, run, say, succeeds
+from dev.kubebox import cluster as lifecycle
+from dev.kubebox import names
+from dev.kubectl import Kubectl, wait
+from dev.ownership import own_namespace
+from dev.product import Cluster, Database, cluster_manifest
+
+if TYPE_CHECKING:
+    from bench.patroni.manifests import Settings
+    from dev.cluster import Ground, Nodes
+
+DEMO, OWN = "demo", "failover"
+VOLUME = "4Gi"
+"""Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
+_MAKING = threading.Semaphore(4)
+"""Of a peer's clusters at a time: of sixteen that began at once on two processors, one never had a leader."""
+
+
+def cluster_name(given: str | None, *, demo_is_up: bool) -> str:
+    """Which local Kubernetes: the one that was named, the demo's when it is up, else one of the bench's own."""
+    return given or (DEMO if demo_is_up else OWN)
+
+
+def kubernetes(given: str | None) -> Ground:
+    """A working Kubernetes: one that is up, or a new one, which stays up for the next run.
+
+    What a run that was killed has left is healed: a stopped API server, a cut cable, a full volume.
+    """
+    revive(given or DEMO)
+    demo = names.registered().get(DEMO)
+    name = cluster_name(given, demo_is_up=demo is not None and lifecycle.healthy(demo))
+    if name == DEMO and demo is not None and not given:
+        return grounds.find(DEMO)  # `up` would replace one that answers late: it is not ours to replace
+    if not given:
+        revive(name)
+    ground = grounds.up(name)
+    if name != DEMO:
+        say(f"Kubernetes `{name}` stays up for the next run; `make cluster-down NAME={name}` takes it away")
+    return ground
+
+
+def revision() -> str:
+    """The last commit that changed what is measured, with "+" when more is not committed; "" without git."""
+    if not succeeds("git", "-C", PROJECT, "rev-parse"):
+        return ""
+    what = ("--", "operator", "images")
+    dirty = "" if succeeds("git", "-C", PROJECT, "diff", "--quiet", "HEAD", *what) else "+"
+    return run("git", "-C", PROJECT, "log", "-1", "--format=%h", *what).strip() + dirty
+
+
+def machine() -> str:
+    """The machine in one line."""
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    models = [text.split(":", 1)[1].strip() for text in lines if text.startswith("model name")]
+    memory = Path("/proc/meminfo").read_text().split()[1]
+    processor = models[0] if models else platform.machine()
+    return f"{len(models)} × {processor}, {int(memory) / 2**20:.0f} GiB, {platform.system()} {platform.release()}"
+
+
+@dataclass(slots=True)
+class Matriarch:
+    """A DatabaseCluster of three under the operator of the present sources. `archive`: its WAL goes to an S3 server."""
+
+    ground: Ground
+    namespace: str
+    name: str
+    pooler: bool = False
+    archive: bool = False
+    store: bool = False  # a backup store without WAL archiving
+    limits: dict[str, str] = field(default_factory=dict)
+    images: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def kubectl(self) -> Kubectl:
+        return Kubectl(self.ground.kubeconfig)
+
+    @property
+    def cluster(self) -> Cluster:
+        return Cluster(self.kubectl, self.namespace, self.name)
+
+    def prepare(self) -> None:
+        """Installs the operator and waits until every instance runs the present sources' image and is ready."""
+        self._install()
+        if self.cluster.get() is None:
+            own_namespace(self.kubectl, self.namespace)
+            say(f"making the DatabaseCluster {self.namespace}/{self.name}")
+        if self.archive or self.store:
+            archiving.Archive(self.cluster, self._nodes).provide()
+        self.cluster.apply(**self._spec())
+        wait("every instance on the present image", self._current, timeout=WHOLE, show=self.cluster.describe)
+        self.cluster.wait_ready(timeout=WHOLE)
+
+    def _install(self) -> None:
+        if not self.images:
+            self.images = self.ground.load_images()
+            install.Helm(self.ground.kubeconfig).install(install.values(self.images))
+
+    @property
+    def _nodes(self) -> Nodes:
+        if self.ground.nodes is None:
+            raise DevError("--archive needs the local Kubernetes that dev/kubebox makes, for its S3 server")
+        return self.ground.nodes
+
+    def _spec(self) -> dict[str, Any]:
+        spec: dict[str, Any] = {"storage": {"size": VOLUME}}
+        if self.pooler:
+            spec["pooler"] = {}
+        if self.archive:
+            spec["backup"] = archiving.settings(self._nodes)
+        elif self.store:
+            spec["backup"] = {"stores": archiving.settings(self._nodes)["stores"]}
+        if self.limits:
+            spec["resources"] = {**cluster_manifest(self.name)["spec"]["resources"], "limits": self.limits}
+        return spec
+
+    def _current(self) -> bool:
+        instances = self.cluster.instances()
+        pods = [self.kubectl.get("pod", name, self.namespace) for name in instances]  # None: it is being replaced
+        used = {pod and pod["spec"]["containers"][0]["image"] for pod in pods}
+        return len(instances) == 3 and used == {self.images["postgres"]}
+
+    def recover(self, *, healed: bool) -> None:
+        """A new cluster in place of one that did not become whole again."""
+        if not healed:
+            self.renew()
+
+    def renew(self) -> None:
+        """Replace the cluster with an empty one."""
+        self._install()
+        self.remove()
+        self.prepare()
+
+    def remove(self) -> None:
+        """Delete the cluster with its volumes and its Lease."""
+        self.kubectl.delete("databasecluster", self.name, self.namespace)
+        chosen = f"matriarch.dev/cluster={self.name}"
+        for kind in ("pod", "persistentvolumeclaim", "lease"):
+            self.kubectl.run("delete", kind, "-n", self.namespace, "-l", chosen, "--ignore-not-found", timeout=120)
+
+    def database(self) -> Database:
+        """As clients reach it: by the Secret's `uri`, or by its `pooler-uri`."""
+        if not self.pooler:
+            return self.cluster.database()
+        what = f"`pooler-uri` in the Secret of {self.name}"
+        uri = wait(what, lambda: self.cluster.credentials().get("pooler-uri"), timeout=60)
+        return Database(uri, self.kubectl.resolve(uri))
+
+
+def replaced(uri: str, service: str) -> str:
+    """The same uri with another Service of the same namespace as its host."""
+    parts = urlsplit(uri)
+    host = parts.hostname or ""
+    rest = host.partition(".")[2]
+    return urlunsplit(parts._replace(netloc=parts.netloc.replace(f"@{host}", f"@{service}.{rest}")))
+
+
+@dataclass(slots=True)
+class Peer:
+    """Patroni with one of its settings."""
+
+    ground: Ground
+    namespace: str
+    settings: str
+    image: str
+    limits: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def cluster(self) -> Patroni:
+        return Patroni(Kubectl(self.ground.kubeconfig), self.namespace)
+
+    def renew(self) -> None:
+        """A new cluster of three."""
+        with _MAKING:
+            try:
+                self._make()
+            except DevError as e:
+                say(f"{self.namespace} did not come up: {e}")
+                self._make()
+
+    def _make(self) -> None:
+        say(f"making Patroni's cluster in {self.namespace}, settings {self.settings}")
+        self.cluster.create(self.image, cast("Settings", self.settings), VOLUME, self.limits)
+        self.cluster.wait_ready(timeout=120)
+
+    def remove(self) -> None:
+        self.cluster.remove()
+
+    def recover(self, *, healed: bool) -> None:
+        """Leaves nothing of a run that the next one would meet."""
+        if healed:
+            self.cluster.forget_crashes()
+        else:
+            self.renew()

@@ -1,0 +1,1 @@
+"""Benchmarks of index advice, forecasts and the overhead of monitoring."""

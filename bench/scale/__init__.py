@@ -1,0 +1,1 @@
+"""The benchmark of one controller with many simulated clusters."""

@@ -1,0 +1,1 @@
+"""Benchmarks of declarative roles, the audit trail and clean-ups."""

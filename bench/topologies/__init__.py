@@ -1,0 +1,1 @@
+"""Benchmarks of multi-primary and sharded clusters."""

@@ -1,0 +1,77 @@
+"""Measure the Citus engine beside tables that were distributed by hand on the same three servers.
+
+Matriarch adds nothing to a query's path. Its cost is the controller, which runs only during Matriarch's rounds: a
+reconcile every five seconds, and one restore point in the 50 seconds of all rounds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import os
+import statistics
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from bench.topologies.fdw import ACCOUNTS, BUCKETS, throughput
+from dev import rootfs
+from dev.host import say
+from matriarch.jobs.topology_spec import Table
+from matriarch.topology.citus.engine import create_restore_point
+from tests.topology.citus.bank import IMAGE_VARIABLE
+from tests.topology.citus.cluster import CitusServers
+
+_TABLES = """
+    CREATE TABLE accounts (id int PRIMARY KEY, total int NOT NULL DEFAULT 0);
+    CREATE TABLE entries (account int NOT NULL REFERENCES accounts, number bigint NOT NULL);
+"""
+_BY_HAND = f"""
+    CREATE SCHEMA by_hand; SET search_path = by_hand; SET citus.shard_count = {BUCKETS}; {_TABLES}
+    SELECT create_distributed_table('accounts', 'id'); SELECT create_distributed_table('entries', 'account')
+"""
+
+
+async def act_as_controller(servers: CitusServers, seconds: float, *, restore_point: bool) -> None:
+    await asyncio.sleep(seconds / 4)
+    if restore_point:
+        await create_restore_point(servers.members, "bench")
+    await servers.reconcile()
+
+
+async def run(servers: CitusServers, migrations: Path, rounds: int, seconds: float) -> dict[str, Any]:
+    tables = (Table(name="accounts", key="id"), Table(name="entries", key="account"))
+    await servers.start("citus", "co", "s1", "s2", tables=tables, buckets=BUCKETS)
+    await servers.settle()
+    await servers.migrate(migrations, _TABLES)
+    await servers.run(_BY_HAND)
+    rates: dict[str, list[float]] = {"public": [], "by_hand": []}
+    for schema in rates:
+        await servers.run(f"INSERT INTO {schema}.accounts SELECT generate_series(0, {ACCOUNTS - 1})")
+    for number in range(rounds):
+        for schema in sorted(rates, reverse=bool(number % 2)):
+            async with asyncio.TaskGroup() as tasks:
+                if schema == "public":
+                    tasks.create_task(act_as_controller(servers, seconds, restore_point=number == 0))
+                rates[schema].append(await throughput(servers, schema, seconds))
+            say(f"citus, round {number + 1}: {rates[schema][-1]:.0f} transactions/s in schema {schema}")
+    ours, by_hand = map(statistics.mean, rates.values())  # A median would leave out the restore point.
+    version = await servers.value("co", "SHOW citus.version")
+    return {"version": version, "tps": round(ours), "tps_by_hand": round(by_hand), "ratio": round(ours / by_hand, 3)}
+
+
+def measure(rounds: int = 10, seconds: float = 5.0) -> dict[str, Any]:
+    if not (image := os.environ.get(IMAGE_VARIABLE)):
+        return {"skipped": f"set {IMAGE_VARIABLE} to a local image that has Citus"}
+
+    async def with_servers(template: Path, migrations: Path) -> dict[str, Any]:
+        servers = CitusServers(rootfs.of_image(image).path, template)
+        try:
+            return await run(servers, migrations, rounds, seconds)
+        finally:
+            with contextlib.redirect_stdout(io.StringIO()):  # It prints the servers' logs.
+                await servers.close()
+
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as migrations:
+        return asyncio.run(with_servers(Path(folder, "pgdata"), Path(migrations)))
