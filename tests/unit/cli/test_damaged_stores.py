@@ -76,7 +76,10 @@ def run(*arguments):
 
 
 def fill(store, root: Path, case):
-    made = {name: add(store, age, key=KEY, kind="physical", physical=PHYSICAL) for name, age in (("old", 0.3), ("full", 0.2))}
+    made = {
+        name: add(store, age, key=KEY, kind="physical", physical=PHYSICAL)
+        for name, age in (("old", 0.3), ("full", 0.2))
+    }
     full = made["full"]
     link = Lineage(type="incremental", parent=full.body.id, parent_sha256=full.sha256, full=full.body.id, increments=1)
     pages = "suspect" if case.damage == "bad pages" else "passed"

@@ -2986,6 +2986,9 @@ spec:
                     message:
                       maxLength: 2048
                       type: string
+                    notRestored:
+                      description: Later writes that the stores show, and that the cluster lacks.
+                      type: string
                 hibernation:
                   description: Progress of hibernating or waking.
                   required:

@@ -2239,6 +2239,9 @@ spec:
                       description: Existing data that an in-place restore reused instead of downloading.
                       format: int64
                       type: integer
+                notRestored:
+                  description: Later writes that the store shows. Never set for a backup or recovery target that you chose.
+                  type: string
                 scheduledJobs:
                   description: Whether scheduled jobs run in the new cluster, and how to change that.
                   type: string
