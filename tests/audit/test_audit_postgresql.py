@@ -10,13 +10,10 @@ import pytest
 
 from matriarch.agent.postgres.monitor_roles import create_monitor_roles, grant_monitor_privileges
 from matriarch.common.documents import to_document
-from matriarch.insights.security.postgresql import audit_postgresql
+from tests.audit.support import DEFINER, STRONG, audit, run, set_hba
 from tests.insights.health.cli import document, matriarch
 
 pytestmark = pytest.mark.timeout(240)
-
-STRONG = "vN3x-kq81-Zr7w"
-DEFINER = "RETURNS int LANGUAGE sql SECURITY DEFINER"
 
 
 @pytest.fixture
@@ -26,31 +23,8 @@ async def server(box):
     return primary
 
 
-async def run(server, script, **settings):
-    session = await server.connect(**settings)
-    try:
-        await session.execute(script)
-    finally:
-        await session.close()
-
-
-async def audit(server):
-    session = await server.connect(database="postgres")
-    try:
-        return await audit_postgresql(session, lambda name: server.connect(database=name))
-    finally:
-        await session.close()
-
-
 def severities(result):
     return {(finding.id, finding.subject): finding.severity for finding in result.findings}
-
-
-async def set_hba(server, text):
-    with open(await server.value("SHOW hba_file"), "w") as file:  # noqa: ASYNC230, PTH123
-        file.write(f"local all postgres peer map=agent\n{text}")
-    await server.value("SELECT pg_reload_conf()")
-    await asyncio.sleep(0.5)
 
 
 async def test_a_new_cluster_has_no_findings(server):

@@ -28,7 +28,7 @@ from matriarch.insights.sqlite import rules
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.reports.insights import Finding
 from matriarch.sql.sessions import SETTINGS
-from tests.audit.test_audit_postgresql import DEFINER, STRONG, audit, run, set_hba
+from tests.audit.support import DEFINER, STRONG, audit, run, set_hba
 
 pytestmark = pytest.mark.timeout(240)
 

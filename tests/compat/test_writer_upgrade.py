@@ -10,7 +10,8 @@ import pytest
 
 from matriarch.jobs.topology_spec import Table
 from matriarch.topology.pglogical.table_rules import TableSettings
-from tests.compat.test_stored_state import pg_rootfs, pg_template, resume, servers, state
+from tests.compat.recorded_members import resume, state
+from tests.topology.conftest import pg_rootfs, pg_template, servers
 from tests.topology.pglogical.helpers import converge, run
 from tests.topology.servers import Servers
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from playwright.async_api import Browser, expect
 
 from matriarch.reports.insights import Finding
-from tests.apiserver.web.test_dashboard_command import Laptop, laptop
-from tests.apiserver.web.test_web_routes import QUERY, REPORT
+from tests.apiserver.web.laptop import Laptop, laptop
+from tests.apiserver.web.routes import QUERY, REPORT
 from tests.dashboard.tab import open_tab
 
 __all__ = ["laptop"]

@@ -19,9 +19,8 @@ from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
-from tests.apiserver.jobs.test_logical_restore import FILE, restored, source, verified
-from tests.apiserver.web.test_stale_status import write_lease
-from tests.apiserver.web.test_web import Replicas, web
+from tests.apiserver.jobs.restores import FILE, restored, source, verified
+from tests.apiserver.web.replicas import Replicas, web, write_lease
 from tests.dashboard.tab import MARKUP, PAGES, Tab, open_tab
 
 __all__ = ["web"]

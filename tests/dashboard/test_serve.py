@@ -3,44 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import sqlite3
-import subprocess
-import sys
-from collections.abc import AsyncIterator, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import AsyncIterator
+from contextlib import closing
 from pathlib import Path
 
 import asyncpg
 import pytest
 from playwright.async_api import Browser, expect
 
-from dev.host import PROJECT
-from dev.kubectl import wait
-from dev.ports import free_port
 from dev.rootfs import Rootfs
+from tests.dashboard.standalone import serve
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
 
 TABLE = '"' + MARKUP.replace('"', '""') + '"'
-
-
-@contextmanager
-def serve(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
-    """Run `matriarch serve`, and yield its address and its process."""
-    port, log = free_port("127.0.0.1"), folder / "serve.log"
-    command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--url", url, "--port", str(port)]
-    command += ["--store", str(folder / "store"), "--unencrypted", *options]
-    environment = {**os.environ, "PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder)}
-    with log.open("wb") as output:
-        process = subprocess.Popen(command, cwd=folder, env=environment, stdout=output, stderr=output)
-    try:
-        wait("matriarch serve", lambda: f":{port}/" in log.read_text(), timeout=60, show=log.read_text)
-        yield f"http://127.0.0.1:{port}", process
-    finally:
-        process.terminate()
-        process.wait(30)
 
 
 @pytest.fixture

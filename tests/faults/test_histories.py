@@ -14,10 +14,10 @@ from bench.history.ground import Ground
 from bench.history.piece import SECOND, Piece, PieceResult
 from bench.history.report import table
 from bench.history.schedule import Blow, Round
-from dev.cluster import Ground as Kubernetes
-from dev.kubectl import Kubectl
-from dev.product import Cluster
-from tests.e2e.fixtures import Operator
+from tests.faults.histories import histories
+
+__all__ = ["histories"]
+
 
 QUICK = (
     Round((Blow("postmaster-kill", "primary", 0.0, 0.0),)),
@@ -27,15 +27,6 @@ QUICK = (
     Round((Blow("cpu-starve", "primary", 0.0, 5.0), Blow("disk-slow", "replica", 0.5, 5.0))),
     Round((Blow("silence-change-cut", "primary", 0.0, 9.0),)),
 )
-
-
-@pytest.fixture(scope="module")
-def histories(ground: Kubernetes, kubectl: Kubectl, operator: Operator) -> Ground:
-    if ground.nodes is None:
-        pytest.skip("faults of nodes need the local Kubernetes")
-    made = Ground(kubectl, ground.nodes, Cluster(kubectl, "history", "history"))
-    made.ready()
-    return made
 
 
 @pytest.mark.timeout(840)  # four minutes, and patience for a machine that has more to do

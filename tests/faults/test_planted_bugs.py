@@ -8,7 +8,7 @@ import pytest
 
 from bench.history import directed
 from bench.history.ground import Ground
-from tests.faults.test_histories import histories
+from tests.faults.histories import histories
 
 __all__ = ["histories"]
 MUTANTS = [name for name in directed.BY_MUTANT if name != "async"]

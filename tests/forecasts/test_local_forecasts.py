@@ -9,8 +9,8 @@ import pytest
 from playwright.async_api import expect
 
 from matriarch.insights.history import HistoryStore, Usage
+from tests.dashboard.standalone import serve
 from tests.dashboard.tab import open_tab
-from tests.dashboard.test_serve import serve
 from tests.forecasts.history import write_past
 from tests.insights.health.cli import document, matriarch
 

@@ -2,55 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
-from matriarch.backup.postgresql.dump import backup as postgresql_backup
-from matriarch.backup.sqlite import backup as sqlite_backup
-from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import decode, encode
-from matriarch.jobs.spec import BackupTask
-from matriarch.migrations.database import open_database
 from matriarch.migrations.drivers.base import Lock
-from matriarch.migrations.rehearsal import Loss, Rehearsal, check_rehearsal, rehearse, restored_copy
-from matriarch.migrations.source import read_migrations
-from matriarch.sql.server import Server
+from matriarch.migrations.rehearsal import Loss, check_rehearsal
 from tests.migrations.project import Project
-from tests.postgres.backup.bed import KEY, local
+from tests.migrations.rehearsals import back_up_and_rehearse
 
 START = """CREATE TABLE guest (id integer PRIMARY KEY, mail text, note text);
 CREATE TABLE room (id integer PRIMARY KEY);
 INSERT INTO guest VALUES (1, 'a', 'x'), (2, 'a', 'y'), (3, 'b', 'z');
 INSERT INTO room VALUES (1);
 """
-
-
-def back_up_and_rehearse(project: Project) -> Rehearsal:
-    store, scratch = local(project.root / "store"), project.root / "scratch"
-
-    async def run() -> Rehearsal:
-        name = ""
-        if project.engine == "sqlite":
-            made = sqlite_backup.backup(
-                sqlite_backup.BackupRequest(store=store, path=sqlite_path(project.url), key=KEY)
-            )
-        else:
-            server = Server.from_url(project.url)
-            name = server.database or ""
-            request = postgresql_backup.BackupRequest(
-                store=store, servers=[server], prefer="any", key=KEY, task=BackupTask(databases=(name,))
-            )
-            made, _ = await postgresql_backup.backup(request)
-        copy = restored_copy(store, (KEY,), made.body.name, database=name, role="app", scratch=scratch)
-        async with copy as url, open_database(url) as database:
-            return await rehearse(database, read_migrations(project.migrations))
-
-    rehearsal = asyncio.run(run())
-    assert list(scratch.iterdir()) == []
-    assert decode(Rehearsal, encode(rehearsal)) == rehearsal
-    return rehearsal
 
 
 def test_a_rehearsal_reports_locks_losses_and_the_failure_and_leaves_production_alone(project: Project) -> None:

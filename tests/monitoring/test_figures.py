@@ -31,14 +31,14 @@ from matriarch.controller.search.status import search_gauges
 from matriarch.decide.cluster.hibernation import HIBERNATED
 from matriarch.decide.conditions import hibernation_conditions
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.search.publication import Slot
+from matriarch.sql.replication import LogicalSlot
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES
 from tests.monitoring.engine import Engine, Object, expect, fires, metric_names, rules, series
 
 NOW = datetime(2026, 11, 25, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)
-SLOT = Slot(active_pid=1, is_lost=False, is_local=True, lag_bytes=0, retained_bytes=0)
+SLOT = LogicalSlot(active_pid=1, is_ready=True, is_lost=False, is_local=True, lag_bytes=0, retained_bytes=0)
 CONDITIONS = {
     "orders": {
         "Available": ("True", "PrimaryServes"),

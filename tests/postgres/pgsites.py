@@ -42,7 +42,7 @@ from matriarch.postgres.config.preload import GateMode
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
 from tests.postgres.pgbox import Box, Member, eventually
-from tests.postgres.replica_cluster.test_replica_cluster import mount
+from tests.postgres.replica_cluster.credentials import mount
 
 
 class Api:

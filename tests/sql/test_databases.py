@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.sql.command import CommandError
@@ -11,16 +9,12 @@ from tests.sql.paths import PATHS, assert_same
 from tests.sql.proxy import FORWARDED
 from tests.sql.sample import SAMPLES
 
-KNOWN_FAILURES = Path(__file__).with_name("known_failures.txt").read_text().splitlines()
-
 
 def cases():
     for sample in SAMPLES:
         for route in ("direct", *(FORWARDED if sample.proxies else ())):
             for path in PATHS:
-                name = f"{sample.name}-{path}-{route}"
-                marks = [pytest.mark.xfail(reason="in known_failures.txt")] if name in KNOWN_FAILURES else []
-                yield pytest.param(sample, path, route, id=name, marks=marks)
+                yield pytest.param(sample, path, route, id=f"{sample.name}-{path}-{route}")
 
 
 @pytest.mark.timeout(180)

@@ -3,28 +3,16 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 from matriarch.repository import catalog, failed_checks
+from tests.sqlite.damaged_backups import BAD_INDEX, flip
 from tests.sqlite.support import NOTES, Project, execute, query
-
-# The index no longer matches its definition. Only a drill compares the two.
-BAD_INDEX = """
-    CREATE INDEX by_body ON note (body); PRAGMA writable_schema = on;
-    UPDATE sqlite_schema SET sql = 'CREATE INDEX by_body ON note (id)' WHERE name = 'by_body';
-"""
 
 
 def doctor(project: Project) -> str:
     """Return the result of the check that names the newest good backup."""
     report = json.loads(project.run("doctor", "backups", "-o", "json", key=False).stdout)
     return next(check["result"] for check in report["checks"] if check["name"] == "logs")
-
-
-def flip(file: Path) -> None:
-    data = bytearray(file.read_bytes())
-    data[len(data) // 2] ^= 1
-    file.write_bytes(data)
 
 
 def test_damage_counts_until_the_repaired_backup_is_read(project: Project) -> None:

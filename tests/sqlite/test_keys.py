@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres.backup.logical.test_passphrase import matriarch
-from tests.postgres.backup.physical.test_standalone_decryptor import decrypt
+from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.logical.passphrase_command import matriarch
 
 KEY, PASSPHRASE = "ab" * 32, "passphrase:purple kettle\u00a0café orbit seven"
 

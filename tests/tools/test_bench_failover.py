@@ -23,7 +23,7 @@ from bench.failover import earlier, faults, main, missing, over, parser, told
 from bench.patroni.cluster import Patroni, whole
 from bench.patroni.manifests import SETTINGS, configuration
 from dev.host import DevError
-from tests.tools.test_bench_records import RUN
+from tests.tools.sample_run import RUN
 
 
 @pytest.mark.parametrize(

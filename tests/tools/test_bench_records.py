@@ -9,20 +9,7 @@ import pytest
 
 from bench.availability.records import Record, line, markdown, parse, percentile, readable, record, summary
 from bench.common.write_gaps import Figures, Gap
-
-RUN = Record(
-    product="matriarch",
-    settings="",
-    fault="pid1-kill",
-    outage_s=0.5,
-    back=True,
-    slowest_client_s=0.6,
-    before_s=0.02,
-    acknowledged=1000,
-    failed=1,
-    unknown=2,
-    lost=0,
-)
+from tests.tools.sample_run import RUN
 
 
 def runs(*seconds: float, **changes: object) -> list[Record]:

@@ -10,10 +10,9 @@ import sys
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.topology_spec import Table
-from matriarch.sql.server import Server
 from matriarch.topology.export import run
+from tests.topology.exports import export
 from tests.topology.fdw import cluster as fdw
 from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinary_database
 
@@ -36,11 +35,6 @@ async def write(url, teams=10):
     for _ in range(teams):
         team = await execute(url, """INSERT INTO team VALUES (DEFAULT, 'good', '{"a":  1}', now()) RETURNING id""")
         await execute(url, f"INSERT INTO post VALUES (DEFAULT, {team}, 0, E'é\\t\\n\\\\.' || nextval('invoice'))")
-
-
-async def export(sources, target, *, replace=True):
-    servers = [Server.from_url(url) for url in sources]
-    return await run.export(servers, Server.from_url(target), ProgressTracker(), replace=replace)
 
 
 async def refusal(work):

@@ -20,7 +20,7 @@ from matriarch.resources import names
 from matriarch.topology.engine import Obstacle
 from tests.api_manifests import S3
 from tests.apiserver.cluster_world import cluster_world
-from tests.apiserver.topology.test_topology import engine, members, serves, settle
+from tests.apiserver.topology.scripted import engine, members, serves, settle
 
 __all__ = ["cluster_world", "engine"]
 

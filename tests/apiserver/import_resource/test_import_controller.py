@@ -19,7 +19,7 @@ from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
 from tests.api_manifests import manifest
 from tests.apiserver.backup_world import condition, events
-from tests.apiserver.jobs.test_logical_restore import source as cluster_with_backup
+from tests.apiserver.jobs.restores import source as cluster_with_backup
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 

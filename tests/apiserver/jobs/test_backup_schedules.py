@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
-
 import pytest
 
 from matriarch.common.reasons import Reason
@@ -11,33 +9,11 @@ from matriarch.controller.backup.status import parse_time
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import S3, SYSTEM, World, backup_result, condition
+from tests.apiserver.backup_world import S3, SYSTEM, World, condition
 from tests.apiserver.backup_world import task as task_of
+from tests.apiserver.jobs.schedules import complete, hourly, to
 
 HOUR = 3600.0
-
-
-async def hourly(world: World, **spec: object) -> Object:
-    """A schedule whose first time has come."""
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
-    schedule = await world.look("BackupSchedule", "hourly")
-    assert await world.kube.list("Backup", world.namespace) == [], "a backup before the first time"
-    await to(world, schedule["status"]["nextRun"])
-    return await world.look("BackupSchedule", "hourly")
-
-
-async def to(world: World, time: str) -> None:
-    """Put the controller's clock to a second after this time."""
-    there = parse_time(time)
-    assert there is not None
-    world.env.ahead[0] += (there - world.env.now() + timedelta(seconds=1)).total_seconds()
-
-
-async def complete(world: World, name: str) -> Object:
-    backup = await world.look("Backup", name)
-    job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
-    return await world.look("Backup", name)
 
 
 @pytest.mark.core

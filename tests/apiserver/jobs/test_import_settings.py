@@ -6,7 +6,7 @@ from pathlib import Path
 
 from dev.kubectl import Kubectl
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.unit.cli.test_main import matriarch
+from tests.unit.cli.support import matriarch
 
 __all__ = ["cluster_world"]
 

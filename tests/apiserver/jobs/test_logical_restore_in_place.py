@@ -21,7 +21,7 @@ from matriarch.resources.config import KEY
 from matriarch.resources.jobs.job import labels
 from tests.apiserver.backup_world import World, backup_result, condition, failure
 from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.test_logical_restore import restored, states, verified
+from tests.apiserver.jobs.restores import restored, states, verified
 from tests.apiserver.replacing_world import Orders, orders_of
 
 SHOP = {"app": "shop"}

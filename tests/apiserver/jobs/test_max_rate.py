@@ -9,9 +9,8 @@ from matriarch.resources.jobs.job import DEADLINE
 from tests.apiserver import recovery_world as recoveries
 from tests.apiserver.backup_world import World, begun
 from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs import test_logical_restore as logical
-from tests.apiserver.jobs.test_backup_schedules import hourly
-from tests.apiserver.jobs.test_drills import DRILL, drilled
+from tests.apiserver.jobs.restores import source, verified
+from tests.apiserver.jobs.schedules import DRILL, drilled, hourly
 
 MIB = 1 << 20
 
@@ -52,10 +51,10 @@ async def test_a_drill_has_its_own(world: World) -> None:
 
 
 async def test_of_a_restore_s_check_and_load(world: World) -> None:
-    await logical.source(world)
+    await source(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}, "maxRate": "5Mi"}
     await world.make("Restore", "back", spec)
-    await logical.verified(world, "back")
+    await verified(world, "back")
     await world.serve("again", ready=1)
     await world.serve_authority("again")
     await world.look("Restore", "back")

@@ -12,7 +12,7 @@ from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.jobs.result import DatabaseResult
 from matriarch.postgres.config.parameters import validate
 from tests.apiserver.backup_world import World, backup_result
-from tests.apiserver.jobs.test_logical_restore import restored, source
+from tests.apiserver.jobs.restores import restored, source
 
 
 @pytest.mark.parametrize("hold", [False, True])

@@ -9,9 +9,8 @@ from matriarch.cli.kubernetes.doctor import _with_backup_state
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result
 from tests.apiserver.backup_world import World, condition, failure, task
-from tests.apiserver.jobs.test_backup_schedules import complete, to
-from tests.apiserver.jobs.test_drills import drilled, passed
-from tests.apiserver.jobs.test_logical_restore import source
+from tests.apiserver.jobs.restores import source
+from tests.apiserver.jobs.schedules import complete, drilled, passed, to
 
 
 async def health(world: World, kind: str = "BackupHealthy") -> tuple[str, str] | None:

@@ -6,29 +6,13 @@ import pytest
 from cryptography import x509
 
 from matriarch.common import pki
-from matriarch.controller.maintenance.reconcile import reconcile_maintenance
-from matriarch.controller.queue import Key
 from matriarch.jobs.maintenance_spec import CLEANUP_CERTIFICATE, RESULTS_KEY
 from matriarch.jobs.result import Result
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
 from tests.apiserver.backup_world import condition, task
+from tests.apiserver.maintenance.schedules import KIND, reconcile, request
 
-KIND = "MaintenanceSchedule"
 ON_REQUEST = {"cluster": "orders", "suspend": True}
-
-
-async def reconcile(world):
-    """Reconcile until the controller has to wait, and return the schedule."""
-    while await reconcile_maintenance(Key(KIND, world.namespace, "care"), world.env) == 0:
-        pass
-    return await world.kube.get(KIND, world.namespace, "care")
-
-
-async def request(world, words):
-    await world.kube.patch(
-        KIND, world.namespace, "care", {"metadata": {"annotations": {"matriarch.dev/maintain": words}}}
-    )
-    return await reconcile(world)
 
 
 async def names(world, kind):

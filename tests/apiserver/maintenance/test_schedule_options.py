@@ -3,7 +3,7 @@
 import pytest
 
 from tests.apiserver.backup_world import task
-from tests.apiserver.maintenance.test_maintenance_schedules import request
+from tests.apiserver.maintenance.schedules import request
 
 
 @pytest.mark.core

@@ -10,9 +10,8 @@ from matriarch.controller.reconcile import RECONCILERS
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import backup_result, begun, condition
 from tests.apiserver.cluster_world import cluster_world
-from tests.apiserver.migration_resource.test_migrations import IMAGE, drive, result, start
-from tests.apiserver.topology.test_topology import WRITERS, engine, settle
-from tests.apiserver.topology.test_topology_backups import BUCKET, back_up, create
+from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
+from tests.apiserver.topology.scripted import BUCKET, WRITERS, back_up, create, engine, settle
 
 __all__ = ["cluster_world", "engine"]
 

@@ -1,7 +1,7 @@
 """The check, the rehearsal and the deploy of a Migration all run with the options of its spec."""
 
 from tests.apiserver.backup_world import task
-from tests.apiserver.migration_resource.test_migrations import drive, result, start
+from tests.apiserver.migration_resource.driver import drive, result, start
 
 
 async def test_every_job_gets_the_options(world):

@@ -15,8 +15,7 @@ from matriarch.topology import restore_points
 from tests.apiserver.backup_world import KEY_TEXT, S3, backup_result, task, world
 from tests.apiserver.cluster_world import SPEC, ClusterWorld
 from tests.apiserver.recovery_world import file_of
-from tests.apiserver.topology.test_topology import engine, settle
-from tests.apiserver.topology.test_topology_backups import DONE, SHARDED, back_up
+from tests.apiserver.topology.scripted import DONE, SHARDED, back_up, engine, settle
 from tests.unit.support.member_folders import SHARDS, MemberFolders, minutes_ago, position
 from tests.unit.support.stored_backups import SYSTEM
 

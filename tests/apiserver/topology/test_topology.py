@@ -2,72 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 import pytest
 
 from matriarch.common import pki
-from matriarch.controller.topology import journal, reconcile
-from matriarch.resources.members import SERVES_LABEL
-from matriarch.topology.engine import MemberState, Operation, Outcome, Problem
+from matriarch.controller.topology import journal
+from matriarch.topology.engine import Operation, Problem
 from tests.apiserver.cluster_world import Dying, cluster_world
+from tests.apiserver.topology.scripted import WRITERS, engine, members, serves, settle
 
-__all__ = ["cluster_world"]
-
-WRITERS = {"mode": "master-master"}
-
-
-@dataclass
-class ScriptedEngine:
-    states: dict = field(default_factory=dict)
-    problems: tuple = ()
-    seen: object = None
-
-    def parameters(self, role):
-        return {"shared_preload_libraries": "pglogical", "max_worker_processes": "16", "track_commit_timestamp": "on"}
-
-    async def reconcile(self, members, journal):
-        self.seen = members.topology
-        states = {m.name: MemberState(state=self.states.get(m.name, "Active")) for m in members.topology.members}
-        return Outcome(members=states, problems=self.problems)
-
-
-@pytest.fixture
-def engine(monkeypatch):
-    scripted = ScriptedEngine()
-    monkeypatch.setattr(reconcile, "load_engine", lambda name: scripted)
-    return scripted
-
-
-async def members(world):
-    found = await world.kube.list("DatabaseCluster", world.namespace)
-    return {m["metadata"]["name"]: m for m in found if m["metadata"]["name"] != world.name}
-
-
-async def settle(world, unavailable=()):
-    """Reconcile the parent while its members report that they are ready."""
-    for _ in range(3):
-        await world.reconcile()
-        for name, member in (await members(world)).items():
-            state = "False" if name in unavailable else "True"
-            common = {
-                "status": state,
-                "reason": "Scripted",
-                "message": "",
-                "lastTransitionTime": "2026-01-01T00:00:00Z",
-            }
-            status = {
-                "observedGeneration": member["metadata"]["generation"],
-                "conditions": [{"type": kind, **common} for kind in ("Ready", "Available")],
-                "readyInstances": 3,
-                "primary": f"{name}-1",
-            }
-            await world.kube.patch("DatabaseCluster", world.namespace, name, {"status": status}, subresource="status")
-    await world.reconcile()
-
-
-def serves(member):
-    return SERVES_LABEL in member["metadata"]["labels"]
+__all__ = ["cluster_world", "engine"]
 
 
 @pytest.mark.core

@@ -4,36 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.controller.backup.context import OF_CLUSTER, is_pinned
-from matriarch.controller.backup.reconcile import reconcile_cluster_backups
+from matriarch.controller.backup.context import is_pinned
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.reconcile import reconcile_restore
 from matriarch.controller.schedule.reconcile import reconcile_schedule
-from tests.api_manifests import S3
 from tests.apiserver.cluster_world import cluster_world
-from tests.apiserver.topology.test_topology import WRITERS, engine, settle
+from tests.apiserver.topology.scripted import BUCKET, DONE, SHARDED, WRITERS, back_up, create, engine, settle
 
 __all__ = ["cluster_world", "engine"]
-
-SHARDED = {"mode": "sharded", "sharded": {"engine": "fdw"}}
-BUCKET = {"stores": [{"name": "main", "s3": S3}]}
-DONE = {"phase": "Complete", "storedBytes": 10}
-
-
-async def create(world, kind, name, spec):
-    await world.kube.create({"kind": kind, "metadata": {"name": name, "namespace": world.namespace}, "spec": spec})
-
-
-async def back_up(world, name, results=None, **spec):
-    """Create a Backup of the parent, give its members' Backups these statuses, and return its own."""
-    await create(world, "Backup", name, {"cluster": "orders", **spec})
-    key = Key(OF_CLUSTER, world.namespace, "orders")
-    await reconcile_cluster_backups(key, world.env)
-    for member, status in (results or {}).items():
-        await world.kube.patch("Backup", world.namespace, f"{name}-{member}", {"status": status}, subresource="status")
-    for _ in range(2):
-        await reconcile_cluster_backups(key, world.env)
-    return (await world.get("Backup", name))["status"]
 
 
 async def restore(world, spec):

@@ -5,31 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from dev.apiserver import ApiServer
 from dev.host import PROJECT
 from matriarch.cli.terminal import Exit
-from matriarch.decide.ha.lease import LeaseState, Member
-from matriarch.decide.ha.lease_codec import to_manifest
 from matriarch.kube.lease import LOCK, WATCHES_LABEL
-from matriarch.resources import names
 from tests.apiserver.backup_world import World
-from tests.apiserver.web.test_web_routes import Api, api
+from tests.apiserver.web.replicas import ago, write_lease
+from tests.apiserver.web.routes import Api, api
 
 __all__ = ["api"]
-
-
-def ago(seconds: float) -> str:
-    return f"{datetime.now(UTC) - timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S.%f}Z"
-
-
-async def write_lease(world: World, holder: str, epoch: int) -> None:
-    state = LeaseState(epoch, Member(holder, "a" * 16), "orders-1")
-    place = {"cluster": "orders", "namespace": world.namespace, "labels": names.labels("orders")}
-    await world.kube.create(to_manifest(state, **place, renew_time=ago(0), resource_version=""))
 
 
 async def summary(api: Api) -> tuple[str, str]:

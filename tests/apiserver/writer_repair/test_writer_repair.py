@@ -16,7 +16,7 @@ from matriarch.resources.names import COMPARE, REPAIR
 from matriarch.topology.engine import Operation
 from tests.apiserver.backup_world import World, task
 from tests.apiserver.cluster_world import Dying, cluster_world
-from tests.apiserver.topology.test_topology import engine, settle
+from tests.apiserver.topology.scripted import engine, settle
 
 __all__ = ["cluster_world", "engine"]
 

@@ -20,9 +20,9 @@ from matriarch.postgres.import_route import Route
 from tests.compat import sqlite
 from tests.compat.postgres import Server
 from tests.compat.release import Checkout
-from tests.postgres.backup.logical.test_hosted_owner import APPLICATION, PROVIDER
+from tests.postgres.backup.logical.hosted_schema import APPLICATION, PROVIDER
 from tests.postgres.undo.archived_site import Site
-from tests.sqlite.test_failed_checks import BAD_INDEX, flip
+from tests.sqlite.damaged_backups import BAD_INDEX, flip
 from tests.unit.support.member_folders import SHARDS, MemberFolders
 
 release = Checkout()

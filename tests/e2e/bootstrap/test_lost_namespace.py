@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import os
 import re
 import uuid
 from contextlib import suppress
@@ -13,14 +11,14 @@ import asyncpg
 import pytest
 
 from dev.cluster import Ground
-from dev.kubectl import Kubectl, Object, holds, wait
+from dev.kubectl import Kubectl, holds, wait
 from dev.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import wait_archived, wait_condition
 
 pytestmark = [pytest.mark.timeout(2400), pytest.mark.beside]
 
 BUCKET = "e2e-bootstrap"
-TIMEOUT = 600.0
 SCHEMA = {"001_note.sql": "CREATE TABLE note (id int PRIMARY KEY);"}
 DEPENDANTS = (
     resource("Database", "app", {"cluster": "shop", "extensions": [{"name": "pg_cron"}]}),
@@ -35,14 +33,6 @@ def shop(kubectl: Kubectl, namespace: str) -> Cluster:
     return Cluster(kubectl, namespace, "shop")
 
 
-def core_object(kind: str, name: str, **fields: object) -> Object:
-    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, **fields}
-
-
-def new_key() -> Object:
-    return core_object("Secret", "key", stringData={"key": base64.b64encode(os.urandom(32)).decode()})
-
-
 def wait_for_all(shop: Cluster) -> None:
     def ready() -> bool:
         found = (shop.kubectl.get(each["kind"], each["metadata"]["name"], shop.namespace) for each in DEPENDANTS)
@@ -50,11 +40,6 @@ def wait_for_all(shop: Cluster) -> None:
 
     wait("the cluster's dependants", ready, timeout=TIMEOUT, poll=2, show=shop.describe)
     shop.wait_ready(timeout=TIMEOUT)
-
-
-def lose_namespace(shop: Cluster) -> None:
-    shop.kubectl.delete("namespace", shop.namespace, timeout=TIMEOUT)
-    shop.kubectl.apply(core_object("Namespace", shop.namespace))
 
 
 def first_answer(shop: Cluster) -> list[int]:

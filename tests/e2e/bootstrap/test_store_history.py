@@ -20,15 +20,15 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from bench.client import CLIENT_ERRORS
-from bench.faults import FAULTS, Victim
-from bench.load import Load
+from bench.availability.faults import FAULTS, Victim
+from bench.common.client import CLIENT_ERRORS
+from bench.common.load import Load
 from dev import s3
 from dev.cluster import Nodes
 from dev.host import DevError
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster, cluster_manifest, one_shot, resource, s3_store
-from tests.e2e.bootstrap.test_lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
+from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import Inside
 
 SEED = int(os.environ.get("STORE_HISTORY_SEED", "1"))

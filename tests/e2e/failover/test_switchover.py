@@ -9,14 +9,10 @@ import pytest
 from bench.common.load import Load
 from dev.kubectl import KubectlError
 from dev.product import Cluster
+from tests.e2e.operations import another
 
 ANNOTATION = "matriarch.dev/switchover"
 pytestmark = pytest.mark.usefixtures("lawful")
-
-
-def another(orders: Cluster) -> str:
-    primary = orders.primary
-    return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
 
 
 @pytest.mark.core

@@ -14,7 +14,7 @@ from dev.install import CHART, RELEASE, Helm
 from dev.kubectl import Kubectl, Object, condition, holds, wait
 from dev.product import Cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.sqlite_cluster.test_sqlite import NOTES, TIMEOUT, Application, bucket, create, run
+from tests.e2e.sqlite_cluster.application import NOTES, TIMEOUT, Application, bucket, create, run
 
 __all__ = ["bucket"]
 

@@ -17,10 +17,10 @@ import pytest
 from dev import cluster as dev_cluster
 from dev import s3
 from dev.codepal import data, schema
-from dev.kubebox.node import PAUSE
 from dev.kubectl import Kubectl, Object, condition, holds, wait
 from dev.product import Cluster, Database, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
+from tests.e2e.operations import application
 
 BUCKET, ABSENT = "e2e-backups", "e2e-no-such-bucket"
 END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
@@ -214,26 +214,6 @@ class Writer(threading.Thread):
             self.database.run(write, timeout=2 * END)
         except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
             self.said = str(error)
-
-
-def application(replicas: int) -> Object:
-    """Pods that have nothing to do, under the label that a Restore names."""
-    secure = {
-        "runAsNonRoot": True, "runAsUser": 1000, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
-        "seccompProfile": {"type": "RuntimeDefault"},
-    }  # fmt: skip
-    container = {"name": "works", "image": PAUSE, "imagePullPolicy": "Never", "securityContext": secure}
-    labels = {"app": "works"}
-    return {
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"name": "works", "labels": labels},
-        "spec": {
-            "replicas": replicas,
-            "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
-        },
-    }
 
 
 def test_restored_in_place_after_a_safety_backup_that_has_all_that_was_acknowledged(shop: Shop) -> None:

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import signal
-import ssl
 import uuid
-from dataclasses import dataclass
-from typing import Any
 
-import aiohttp
 import pytest
 
 from dev import cluster as dev_cluster
@@ -17,52 +12,11 @@ from dev.kubectl import Kubectl, wait
 from dev.product import Cluster, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside
+from tests.e2e.logical_backup.caller import BACKUPS, BUCKET, END, NAME, Caller
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
-BUCKET, NAME = "e2e-web", "matriarch-web"
-BACKUPS = "/api/database/backup"
 REPLICATION = "/api/database/replication"
-END = 300.0  # seconds in which every backup and restore here comes to an end, on a busy machine
-
-
-@dataclass(frozen=True)
-class Caller:
-    """Somebody with a token, and the certificate that everybody may read."""
-
-    address: str
-    authority: str
-    token: str
-
-    def ask(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
-        async def call() -> tuple[int, Any]:
-            async with (
-                aiohttp.ClientSession(headers={"Authorization": f"Bearer {self.token}"}) as session,
-                session.request(
-                    method,
-                    f"https://{self.address}{path}",
-                    json=body,
-                    ssl=ssl.create_default_context(cadata=self.authority),
-                    server_hostname=NAME,
-                    timeout=aiohttp.ClientTimeout(total=60),
-                ) as answer,
-            ):
-                return answer.status, await answer.json()
-
-        return asyncio.run(call())
-
-    def done(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
-        """Start an operation, and poll it until it has completed."""
-        status, made = self.ask("POST", path, body)
-        assert status == 202, made
-
-        def seen() -> dict[str, Any] | None:
-            _, found = self.ask("GET", made["watch"])
-            return found if found["state"] in ("Complete", "Failed") else None
-
-        found = wait(f"the end of {made['watch']}", seen, timeout=END)
-        assert found["state"] == "Complete", found
-        return found
 
 
 def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:

@@ -1,17 +1,16 @@
 """A MaintenanceSchedule and `matriarch maintain` on one PostgreSQL and one SQLite cluster, with real Jobs."""
 
 import json
-import os
 import re
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
 
 import asyncpg
 import pytest
 
 from dev.kubectl import condition, wait
 from dev.product import Cluster, resource
+from tests.e2e.operations import maintain, window
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
@@ -43,10 +42,6 @@ QUERY = (
 )
 
 
-def window(*, is_open):
-    return {"start": f"{datetime.now(UTC) + timedelta(hours=-1 if is_open else 6):%H:%M}", "hours": 3}
-
-
 def schedule(cluster, **spec):
     manifest = resource("MaintenanceSchedule", cluster.name, {"cluster": cluster.name, "cleanup": CLEANUP, **spec})
     cluster.kubectl.apply(manifest, namespace=cluster.namespace)
@@ -62,19 +57,6 @@ def scheduled_report(cluster):
     data = cluster.kubectl.need("configmap", status["reports"][0]["configMap"], cluster.namespace)["data"]
     print(data["report.txt"])
     return {task["name"]: task for task in json.loads(data["report.json"])["tasks"]}
-
-
-def maintain(cluster, *arguments):
-    command = [sys.executable, "-m", "matriarch.cli.main", "maintain", cluster.name, "-n", cluster.namespace]
-    done = subprocess.run(
-        [*command, "-o", "json", "--timeout", "180", *arguments],
-        env={**os.environ, "KUBECONFIG": str(cluster.kubectl.kubeconfig)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.stdout, done.stderr
-    return json.loads(done.stdout)
 
 
 def test_postgresql_waits_for_the_window_and_then_restarts_and_cleans_up(kubectl, namespace):

@@ -10,7 +10,7 @@ import pytest
 from dev import images
 from dev.kubectl import condition, holds, wait
 from dev.product import Cluster, one_shot, resource
-from tests.e2e.topology.test_member_backups import TIMEOUT, ids, make_cluster, migrate, run
+from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
 
 __all__ = ["make_cluster"]

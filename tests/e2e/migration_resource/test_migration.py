@@ -1,68 +1,19 @@
 """The Migration resource on a real cluster, with real Jobs, backups and restores."""
 
 import time
-import uuid
-from dataclasses import dataclass
 
 import pytest
 
 from dev import images
-from dev.kubectl import Kubectl, condition, holds, wait
+from dev.kubectl import condition, holds, wait
 from dev.product import Cluster, resource, s3_store
-from tests.e2e.logical_backup.test_backup import application
+from tests.e2e.migration_resource.shop import TIMEOUT, Shop, steps
+from tests.e2e.operations import application
 
 pytestmark = pytest.mark.beside
 
 BUCKET = "e2e-migrations"
-TIMEOUT = 420
 CREATE = "CREATE TABLE item (id integer PRIMARY KEY, name text, legacy text);"
-
-
-@dataclass(frozen=True)
-class Shop:
-    kubectl: Kubectl
-    namespace: str
-    cluster: Cluster
-
-    def apply(self, files=None, **spec):
-        """Apply the Migration. `files` go into a new ConfigMap, as with Kustomize's generator."""
-        if files is not None:
-            name = f"files-{uuid.uuid4().hex[:6]}"
-            data = {f"{key}.sql": sql for key, sql in files.items()}
-            config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}
-            self.kubectl.apply(config_map, namespace=self.namespace)
-            spec["source"] = {"configMap": {"name": name}}
-        self.kubectl.apply(resource("Migration", "shop", {"cluster": "shop", **spec}), namespace=self.namespace)
-
-    def get(self):
-        return self.kubectl.need("migration", "shop", self.namespace)
-
-    def until(self, what, test):
-        return wait(what, lambda: m if test(m := self.get()) else None, timeout=TIMEOUT, show=lambda: str(self.get()))
-
-    def ended(self, reason, *, run=None):
-        """Wait for the end of the current spec's run, check its reason, and return the status."""
-
-        def is_over(found):
-            status = found["status"]
-            current = status["observedGeneration"] == found["metadata"]["generation"]
-            numbered = run is None or status.get("run", {}).get("number") == run
-            return current and numbered and (holds(found, "Ready") or holds(found, "Stalled"))
-
-        found = self.until("the end of the run", is_over)
-        assert condition(found, "Ready")["reason"] == reason, found["status"]
-        return found["status"]
-
-    def deploy(self, reason, files=None, **spec):
-        self.apply(files, **spec)
-        return self.ended(reason)
-
-    def annotate(self, annotation):
-        self.kubectl.run("annotate", "--overwrite", "migration/shop", "-n", self.namespace, annotation)
-
-    def columns(self):
-        query = "SELECT attname FROM pg_attribute WHERE attrelid = 'item'::regclass AND attnum > 0 AND NOT attisdropped"
-        return {row[0] for row in self.cluster.database().rows(query)}
 
 
 @pytest.fixture
@@ -93,10 +44,6 @@ def application_image(ground, tmp_path_factory):
         f"RUN mkdir -p prisma/migrations/001_init && echo '{CREATE}' > prisma/migrations/001_init/migration.sql\n"
     )
     return ground.load(images.build_file("shop", file))
-
-
-def steps(status):
-    return [step["name"] + "!" * (step["state"] == "failed") for step in status["steps"]]
 
 
 @pytest.mark.core

@@ -7,8 +7,8 @@ import pytest
 
 from dev.kubectl import condition, holds, wait
 from dev.product import Cluster, cluster_manifest
-from tests.e2e.multi_primary.test_multi_primary import wait_for_writers, writer
-from tests.topology.pglogical.test_histories import HISTORY
+from tests.e2e.multi_primary.writers import wait_for_writers, writer
+from tests.topology.pglogical.migration_history import HISTORY
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 

@@ -16,27 +16,13 @@ from dev.codepal.schema import migrations
 from dev.kubectl import Kubectl, condition, holds, wait
 from dev.product import Cluster, cluster_manifest
 from tests.e2e.inside import Inside
+from tests.e2e.multi_primary.writers import wait_for_writers, writer
 
 pytestmark = [pytest.mark.timeout(850), pytest.mark.beside]
 
 SAMPLE = Path(__file__).parents[3] / "manifests" / "samples" / "multi-primary.yaml"
 ADD_USER = """INSERT INTO "User" (id, email, "updatedAt") VALUES ($1, $1, now())"""
 ADD_PROJECT = """INSERT INTO "Project" (id, name, "ownerId", "updatedAt") VALUES ($1, $2, 'ada', now())"""
-
-
-def writer(cluster: Cluster, name: str) -> Cluster:
-    return Cluster(cluster.kubectl, cluster.namespace, f"{cluster.name}-{name}")
-
-
-def wait_for_writers(cluster: Cluster, *names: str) -> None:
-    def is_ready() -> bool:
-        found = cluster.get() or {}
-        topology = found.get("status", {}).get("topology", {})
-        active = [member["name"] for member in topology.get("members", ()) if member["state"] == "Active"]
-        links = [link for link in topology.get("links", ()) if link["up"]]
-        return holds(found, "Ready") and active == list(names) and len(links) == len(names) * (len(names) - 1)
-
-    wait(f"writers {names}", is_ready, timeout=180, show=lambda: str(cluster.status()))
 
 
 @contextlib.contextmanager

@@ -12,28 +12,11 @@ from dev.product import Cluster, resource, s3_store
 from dev.s3 import S3Server
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived, wait_condition
+from tests.e2e.operations import drill
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-drill"
-
-
-def drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
-    """One drill on demand; the schedule when it is over."""
-    wish = uuid.uuid4().hex[:8]
-    kubectl.patch("backupschedule", schedule, namespace, {"metadata": {"annotations": {"matriarch.dev/drill": wish}}})
-
-    def over() -> Object | None:
-        found = kubectl.need("backupschedule", schedule, namespace)
-        drills = found.get("status", {}).get("drill") or {}
-        return found if drills.get("handled") == wish and not drills.get("active") else None
-
-    def show() -> str:
-        jobs = kubectl.list("job", namespace, "matriarch.dev/job=drill")
-        pods = kubectl.list("pod", namespace, "matriarch.dev/job=drill")
-        return str([j.get("status") for j in jobs]) + str([p.get("status") for p in pods])
-
-    return wait(f"drill {wish} of {schedule}", over, timeout=300, show=show)
 
 
 def damage(server: S3Server, prefix: str, backup_id: str) -> str:

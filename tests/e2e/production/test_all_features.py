@@ -14,9 +14,8 @@ import yaml
 from dev.applications.prisma_shop import SHOP, PrismaShop
 from dev.kubectl import holds, wait
 from dev.product import Cluster, Database, s3_store
-from tests.e2e.logical_backup.test_backup import application
-from tests.e2e.maintenance.test_maintenance import maintain, window
-from tests.e2e.migration_resource.test_migration import Shop, steps
+from tests.e2e.migration_resource.shop import Shop, steps
+from tests.e2e.operations import application, maintain, window
 
 pytestmark = pytest.mark.timeout(1800)
 

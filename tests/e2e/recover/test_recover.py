@@ -24,7 +24,7 @@ from dev.kubectl import Kubectl, KubectlError, Object, holds, wait
 from dev.product import Cluster, Database, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, condition_of, wait_condition
-from tests.e2e.sqlite_cluster.test_sqlite import NOTES, Application, create
+from tests.e2e.sqlite_cluster.application import NOTES, Application, create
 
 pytestmark = pytest.mark.timeout(420)
 

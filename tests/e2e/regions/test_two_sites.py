@@ -16,7 +16,7 @@ from dev.host import PROJECT
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster, cluster_manifest
 from tests.e2e.inside import Inside, condition_of
-from tests.e2e.recover.test_site import Sites
+from tests.e2e.recover.sites import Sites
 
 pytestmark = pytest.mark.timeout(900)
 

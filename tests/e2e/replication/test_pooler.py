@@ -21,7 +21,7 @@ from bench.common.load import Load
 from bench.common.processes import pod_processes
 from dev.kubectl import Object, condition, holds, wait
 from dev.product import Cluster, Database
-from tests.e2e.failover.test_switchover import another
+from tests.e2e.operations import another
 
 pytestmark = pytest.mark.timeout(400)
 

@@ -14,7 +14,7 @@ from dev.demo import tunnels
 from dev.demo.load import Load
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster
-from tests.e2e.sqlite_cluster.test_sqlite import NOTES, bucket, create, matriarch, run
+from tests.e2e.sqlite_cluster.application import NOTES, bucket, create, matriarch, run
 
 __all__ = ["bucket"]
 

@@ -25,7 +25,7 @@ from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import drill
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.test_replica_cluster import mount
+from tests.postgres.replica_cluster.credentials import mount
 
 __all__ = ["short_folder", "tools"]
 pytestmark = pytest.mark.timeout(240)

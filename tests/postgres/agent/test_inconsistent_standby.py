@@ -20,7 +20,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member as Name
 from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import Switch, WalPosition
-from tests.postgres.agent.test_fork import dies_in_the_middle_of_a_record
+from tests.postgres.agent.torn_record import dies_in_the_middle_of_a_record
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)

@@ -11,7 +11,7 @@ import pytest
 
 from tests.postgres.pgbox import Member, eventually
 from tests.postgres.pgsites import Site
-from tests.postgres.replication.test_cascading import cascade, lead_by_force, sites, streams, write  # noqa: F401 - a fixture
+from tests.postgres.replication.cascade import cascade, lead_by_force, sites, streams, write  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.timeout(240)
 

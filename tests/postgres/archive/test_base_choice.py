@@ -14,11 +14,11 @@ from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
-from tests.postgres.archive.test_recovery import UID, looked_at, volume_in
+from tests.postgres.archive.volumes import UID, looked_at, volume_in
+from tests.postgres.backup import commands
 from tests.postgres.backup.bed import Postgres
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import physical_backup
-from tests.postgres.backup.physical import test_physical_cli
-from tests.postgres.backup.physical.test_physical_cli import matriarch
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -82,7 +82,7 @@ def test_to_what_is_older_than_the_newest_backup(
     assert f"the restore uses {first}" in said
     for option, value in (("xid", xids[3]), ("time", moment_of_3.isoformat()), ("lsn", lsn)):
         assert first in matriarch("restore", *words, str(place / option), f"--target-{option}", value), option
-    monkeypatch.setattr(test_physical_cli, "KEY", Kek.of(b"o" * 32))
+    monkeypatch.setattr(commands, "KEY", Kek.of(b"o" * 32))
     assert "WrongKey" in matriarch("restore", *words, str(place / "no"), code=1), "why no backup is good"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -18,35 +17,9 @@ from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.interrupted_store import Killed, Mortal
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore
-
-
-class Killed(Exception):  # noqa: N818 - reads as what happened
-    """The process, at this call."""
-
-
-class Mortal:
-    """A store whose `calls`-th change is the last: it is made, and nobody hears of it."""
-
-    def __init__(self, store: Store, calls: int) -> None:
-        self._store, self._left = store, calls
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._store, name)
-
-    def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        self._store.put(key, data, if_absent=if_absent)
-        self._count()
-
-    def delete(self, key: str) -> None:
-        self._store.delete(key)
-        self._count()
-
-    def _count(self) -> None:
-        self._left -= 1
-        if self._left == 0:
-            raise Killed
 
 
 def run(store: Store, window: timedelta | None = None) -> tuple[Step, tuple[str, ...]]:

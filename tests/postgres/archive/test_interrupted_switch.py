@@ -6,7 +6,7 @@ import asyncpg
 import pytest
 
 from tests.postgres.pgbox import eventually
-from tests.postgres.replica_cluster.test_source_archive import Far, alone, far
+from tests.postgres.replica_cluster.far_site import Far, alone, far
 
 __all__ = ["far"]
 

@@ -22,7 +22,7 @@ from matriarch.repository.spec import ExpectedStore, KnownManifest, ObjectLock, 
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
-from tests.postgres.archive.test_expire import Killed, Mortal
+from tests.postgres.archive.interrupted_store import Killed, Mortal
 from tests.postgres.backup.bed import Postgres, s3_spec
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 

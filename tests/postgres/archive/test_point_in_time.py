@@ -21,8 +21,8 @@ from matriarch.cli.standalone.backups.physical import wal_socket
 from matriarch.cli.standalone.context import parse_store
 from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import physical_backup, started
-from tests.postgres.backup.physical.test_physical_cli import matriarch
 
 pytestmark = pytest.mark.timeout(240)
 SECOND = timedelta(seconds=1)

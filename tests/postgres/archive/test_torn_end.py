@@ -14,7 +14,7 @@ from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
-from tests.postgres.archive.test_recovery import World, looked_at, volume_in
+from tests.postgres.archive.volumes import World, looked_at, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 

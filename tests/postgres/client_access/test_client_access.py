@@ -18,7 +18,7 @@ from matriarch.postgres.config.locale import ClusterLocale
 from tests.own_certificates import company_ca, issue
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.pgpooler import Pooler, pair, pooler, service
-from tests.unit.postgres.config.test_client_rules import GOOD
+from tests.unit.postgres.config.samples import GOOD
 
 __all__ = ["pair", "pooler", "service"]
 

@@ -9,8 +9,7 @@ import pytest
 
 from matriarch.decide.database.report import extra_conditions, overall_verdict
 from tests.postgres.databases.server import Managed
-from tests.postgres.databases.test_row_security import TABLE, secured
-from tests.postgres.databases.test_superuser_boundary import apply_role
+from tests.postgres.databases.tenants import TABLE, apply_role, secured
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -16,7 +16,7 @@ from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.sql.server import Server
 from tests.maintenance.support import run
 from tests.migrations.project import Project
-from tests.migrations.test_rehearsal import back_up_and_rehearse
+from tests.migrations.rehearsals import back_up_and_rehearse
 from tests.postgres.backup.bed import KEY, do_restore, in_loop, local, make_backup
 from tests.postgres.databases.server import Managed
 from tests.postgres.drill.drillbed import drill

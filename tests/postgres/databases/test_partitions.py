@@ -9,24 +9,11 @@ import pytest
 
 from matriarch.insights.postgresql.catalog import read_catalog
 from tests.postgres.backup.bed import in_loop
-from tests.postgres.databases.test_row_security import AS_ANN, secured
-from tests.postgres.databases.test_superuser_boundary import apply_role
+from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, NOTES, PARTITIONED, ROWS, apply_role, secured
 
 pytestmark = pytest.mark.timeout(180)
 
-NOTES = "CREATE TABLE notes (id int PRIMARY KEY, tenant text)"
-ROWS = "INSERT INTO notes VALUES (1, 'ann'), (2, 'bob')"
 HYPERTABLE = f"{NOTES}; SELECT create_hypertable('notes', by_range('id', 10))"
-PARTITIONED = f"""
-    {NOTES} PARTITION BY RANGE (id);
-    CREATE TABLE early PARTITION OF notes FOR VALUES FROM (0) TO (10) PARTITION BY RANGE (id);
-    CREATE TABLE "Leaf" PARTITION OF early DEFAULT
-"""
-INHERITED = f"""
-    {NOTES}; CREATE TABLE early () INHERITS (notes); CREATE TABLE "Leaf" (extra int) INHERITS (early);
-    INSERT INTO "Leaf" VALUES (1, 'ann'), (2, 'bob')
-"""
-LAYOUTS = {"partitioned": f"{PARTITIONED}; {ROWS}", "inherited": INHERITED}
 FILLED = "CREATE TABLE later (tenant text, id int NOT NULL); INSERT INTO later VALUES ('ann', 11), ('bob', 12)"
 ADDITIONS = {
     "created": (PARTITIONED, "CREATE TABLE later PARTITION OF notes DEFAULT"),

@@ -8,15 +8,9 @@ import asyncpg
 import pytest
 
 from tests.postgres.databases.server import reason
+from tests.postgres.databases.tenants import AS_ANN, TABLE, secured
 
 pytestmark = [pytest.mark.core, pytest.mark.timeout(120)]
-
-TABLE = "CREATE TABLE notes (id int PRIMARY KEY, tenant text); INSERT INTO notes VALUES (1, 'ann'), (2, 'bob')"
-AS_ANN = "SET app.tenant = 'ann'"
-
-
-def secured(using="tenant = current_setting('app.tenant', true)", **policy):
-    return {"rowSecurity": [{"table": "notes", "policies": [{"name": "own", "using": using, **policy}]}]}
 
 
 @pytest.fixture

@@ -7,14 +7,11 @@ from contextlib import asynccontextmanager
 import asyncpg
 import pytest
 
-from matriarch.api.role import DatabaseRole
 from matriarch.common.errors import Refused
-from matriarch.controller.role.server import Outcome, apply_roles, drop_role
-from matriarch.controller.role.spec import Cluster, desired_role
-from matriarch.decide.role.facts import Credentials
-from tests.api_manifests import manifest
+from matriarch.controller.role.server import drop_role
 from tests.postgres.backup.bed import in_loop
 from tests.postgres.databases.server import reason
+from tests.postgres.databases.tenants import apply_role
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -29,14 +26,6 @@ CREATE EVENT TRIGGER watch ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION') EX
 """
 SCHEMAS = "SELECT oid, nspname, nspowner FROM pg_namespace WHERE nspname !~ '^pg_' ORDER BY 1"
 WRITE = {"SELECT", "INSERT", "UPDATE", "DELETE"}
-
-
-def apply_role(database, name, **spec):
-    cluster = Cluster("orders", "prod", "uid", "app", database.name, has_members=False, hba_users=set())
-    role = DatabaseRole.model_validate(manifest("DatabaseRole", {"name": name, **spec}))
-    desired, outcome = desired_role(role, cluster, Credentials(name, "secret", b"s" * 16)), Outcome()
-    in_loop(apply_roles(lambda dbname: database.connect(dbname, "postgres"), database.name, [desired], {name: outcome}))
-    return outcome
 
 
 def privileges(database, role, table):

@@ -20,8 +20,8 @@ from matriarch.jobs.result import Result
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
-from tests.postgres.backup.physical.test_physical_cli import matriarch
 from tests.postgres.drill.drillbed import Archived, drill, everything, left, spec_of, wait_until_it_writes
 
 pytestmark = pytest.mark.timeout(240)

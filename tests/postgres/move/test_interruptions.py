@@ -1,17 +1,12 @@
 """Moves that are interrupted, or that run while the source is in use."""
 
-import asyncio
-import contextlib
 import json
 import signal
-import time
 
-import asyncpg
 import pytest
 
 from tests.postgres.move.databases import finish
-
-WAITING = "FROM pg_stat_activity WHERE application_name = 'matriarch move' AND wait_event_type = 'Lock'"
+from tests.postgres.move.paused import WAITING, paused_move
 
 
 @pytest.fixture
@@ -31,25 +26,6 @@ def shop(databases):
         "CREATE INDEX ON b (a)",
     )
     return databases
-
-
-@contextlib.contextmanager
-def paused_move(databases, *blocking_statements):
-    """Start a move and wait until it is blocked. The blocking transaction commits at the end of the block."""
-    with asyncio.Runner() as runner:
-        session = runner.run(asyncpg.connect(databases.url))
-        runner.run(session.execute(";".join(["BEGIN", *(blocking_statements or ["SELECT pg_advisory_lock(1)"])])))
-        process = databases.start("-o", "json")
-        try:
-            deadline = time.monotonic() + 60
-            while not databases.postgres(f"SELECT {WAITING}"):
-                assert process.poll() is None, process.communicate()
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
-            yield process
-        finally:
-            runner.run(session.execute("COMMIT"))
-            runner.run(session.close())
 
 
 @pytest.mark.parametrize(("number", "exit_code"), [(signal.SIGKILL, -9), (signal.SIGINT, 130), (None, 4)])

@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from tests.postgres.move.databases import finish, summarize
-from tests.postgres.move.test_interruptions import paused_move
+from tests.postgres.move.paused import paused_move
 
 ROWS = 3000  # several batches
 SESSIONS = "FROM pg_stat_activity WHERE application_name = 'matriarch move'"

@@ -3,8 +3,7 @@
 import asyncio
 
 from tests.postgres.databases.server import Managed
-from tests.postgres.databases.test_partitions import LAYOUTS
-from tests.postgres.databases.test_row_security import AS_ANN, secured
+from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, secured
 
 
 async def test_audit_trail_and_policies_keep_working(pair):

@@ -22,7 +22,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
 from matriarch.postgres.version import IMAGE_EXTENSIONS, MAJOR_VERSIONS, MajorVersion
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.agent import test_lifecycle
+from tests.postgres.agent.test_lifecycle import test_a_stop_is_final_before_the_archiver_ends as stop_is_final
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, local, make_backup
 from tests.postgres.backup.conftest import short_folder, source, tools
 from tests.postgres.backup.physbed import physical_backup, physical_restore, started
@@ -245,6 +245,6 @@ async def test_a_slow_archiver_does_not_delay_a_switchover(image: rootfs.Rootfs,
     """Unlike on 17, the checkpointer and the I/O workers keep running until the archiver has exited."""
     box = make_box(image.path, tmp_path / "template", "18")
     try:
-        await test_lifecycle.test_a_stop_is_final_before_the_archiver_ends(box, monkeypatch, tmp_path)
+        await stop_is_final(box, monkeypatch, tmp_path)
     finally:
         await box.close()

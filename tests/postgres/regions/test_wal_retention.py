@@ -17,7 +17,7 @@ from matriarch.decide.replica_cluster.wal_retention import MARGIN, SiteSlot, slo
 from matriarch.insights.postgresql import health_collectors
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.test_replica_cluster import mount
+from tests.postgres.replica_cluster.credentials import mount
 
 pytestmark = pytest.mark.timeout(240)
 

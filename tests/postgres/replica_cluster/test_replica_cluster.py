@@ -15,6 +15,7 @@ from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.postgres.timeline import WalPosition
 from tests.postgres.pgbox import Authority, Box, Member, eventually, streaming
+from tests.postgres.replica_cluster.credentials import mount
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -26,16 +27,6 @@ def outside(member: Member, source: Member, **more: object) -> Upstream:
         member.box.port, outside=True,
     )  # fmt: skip
     return replace(made, **more)  # type: ignore[arg-type]
-
-
-def mount(member: Member, source_ca: Authority, **files: str) -> None:
-    """The Secret that a person copied from the other site."""
-    folder = member.box.root / member.instance / "source"
-    source_ca.issue(SOURCE_ROLE, folder)
-    for name, text in files.items():
-        (folder / name).write_text(text)
-    member.paths = replace(member.paths, source=folder)
-    member.server = member.new_agent()
 
 
 async def copied(box: Box, number: int, source: Member) -> Member:

@@ -14,7 +14,7 @@ from matriarch.agent.standby import follow
 from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.test_replica_cluster import mount
+from tests.postgres.replica_cluster.credentials import mount
 
 pytestmark = pytest.mark.timeout(240)
 

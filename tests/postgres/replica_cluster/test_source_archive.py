@@ -5,145 +5,21 @@ Everything is real but the API server: agents' loops, PostgreSQL, archivers, an 
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 
 import pytest
 
-from dev.host import PROJECT
-from dev.s3 import S3Server
-from matriarch.agent.config import ArchiveSettings, ReplicaConfig
-from matriarch.agent.replica_cluster import source_archive
-from matriarch.agent.volume import archiving
-from matriarch.backup.postgresql.basebackup import backup
-from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.repository import ownership
-from matriarch.repository.spec import ClusterIdentity, StoreSpec
-from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
-from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, s3_spec
+from tests.postgres.backup.bed import KEY
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
-from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.test_replica_cluster import mount
+from tests.postgres.pgsites import Site
+from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.replica_cluster.far_site import Far, alone, far
 
-__all__ = ["s3server", "short_folder", "tools"]
+__all__ = ["far", "s3server", "short_folder", "tools"]
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.usefixtures("tools")]
-
-
-@dataclass
-class Far:
-    """`home` archives, and `away` follows that archive once it is started. It archives too."""
-
-    home: Site
-    away: Site
-    bucket: StoreSpec
-    system: str
-    keys: Path
-    """A folder for each."""
-
-    @property
-    def store(self) -> Store:
-        """The source's own folder."""
-        return open_store(self.bucket.below(f"home/n/c-{self.system}"))
-
-    def stored(self) -> set[str]:
-        return _wal(self.store)
-
-    def stored_away(self) -> set[str]:
-        return _wal(open_store(self.bucket.below(f"away/n/c-{self.system}")))
-
-    def mount(self, site: Site) -> None:
-        """What opens the source's archive."""
-        site.member.paths = replace(
-            site.member.paths, source_key=self.keys / "away", source_store=self.keys.parent / "credentials"
-        )
-
-    async def back_up(self) -> None:
-        member = self.home.member
-        await asyncio.to_thread(lambda: asyncio.run(self._back_up(member)))
-
-    async def _back_up(self, member: Member) -> None:
-        identity = ClusterIdentity(namespace="n", name="c", uid="")
-        ownership.claim(self.store, identity, self.system, "2026-01-01T00:00:00Z")
-        url = f"postgresql://postgres@/app?host={member.paths.socket_dir}&port={member.box.port}"
-        await backup.backup(
-            PhysicalBackupRequest(
-                store=self.store, server=Server.from_url(url), pgdata=member.paths.pgdata, key=KEY, cluster=identity
-            )
-        )
-
-    async def writes(self, row: int, *, finished: bool = True) -> None:
-        """`finished`: so that its segment can be archived."""
-        await self.home.member.sql(f"INSERT INTO t VALUES ({row})")
-        if finished:
-            await self.home.member.sql("SELECT pg_switch_wal()")
-
-    async def brings(self, rows: int, *to: Site) -> None:
-        """As late as an archive is, on a busy machine."""
-        for site in to or (self.away,):
-            await site.counts(rows, within=100)
-
-    async def replays(self) -> None:
-        await eventually(lambda: self.away.instance.report.site.get("replays"), "it replays the archive", within=90)
-
-
-def _wal(store: Store) -> set[str]:
-    return {e.key.rpartition("/")[2].split(".zst")[0] for e in store.list("wal")}
-
-
-@asynccontextmanager
-async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server, folder: Path) -> AsyncIterator[Far]:
-    monkeypatch.setenv("PYTHONPATH", f"{PROJECT}/operator:{PROJECT}")
-    bucket = StoreSpec(s3=s3_spec(server, "backups", folder / "credentials", prefix=folder.name))
-    for site in ("home", "away"):
-        (folder / "keys" / site).mkdir(parents=True)
-        (folder / "keys" / site / "backup-key").write_bytes(KEY.secret)
-    real = archiving.config_for
-
-    def here(*arguments: object) -> object:
-        """The Pods' mounts are folders of this test."""
-        made = real(*arguments)  # type: ignore[arg-type]
-        assert made.store.s3 is not None
-        s3 = replace(made.store.s3, credentials=str(folder / "credentials"))
-        return replace(made, key_folder=str(folder / "keys" / "home"), store=StoreSpec(s3=s3))
-
-    monkeypatch.setattr(archiving, "config_for", here)
-    assert source_archive.config_for is real, "which has folders of its own"
-    async with two_sites(box, monkeypatch) as (home, away):
-        s3 = bucket.s3
-        assert s3 is not None
-        wish = ArchiveSettings(
-            bucket=s3.bucket, prefix=f"{s3.prefix}/home", region="us-east-1", endpoint=s3.endpoint, path_style=True,
-            keys=("backup-key",), max_rate=None,
-        )  # fmt: skip
-        home.archive = wish
-        away.archive = replace(wish, prefix=f"{s3.prefix}/away")
-        system = home.api.state.system_identifier
-        followed = replace(wish, prefix=f"{wish.prefix}/n/c-{system}")
-        away.replica = replace(away.replica, archive=followed)
-        found = Far(home, away, bucket, system, folder / "keys")
-        found.mount(away)
-        await home.start()
-        await home.leads()
-        yield found
-
-
-@pytest.fixture
-async def far(box: Box, monkeypatch: pytest.MonkeyPatch, s3server: S3Server, tmp_path: Path) -> AsyncIterator[Far]:
-    async with far_sites(box, monkeypatch, s3server, tmp_path) as found:
-        yield found
-
-
-def alone(site: Site) -> None:
-    """No way to the source's server."""
-    site.replica = ReplicaConfig(enabled=True, host="", archive=site.replica.archive)
 
 
 async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:

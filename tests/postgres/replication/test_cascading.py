@@ -6,135 +6,24 @@ The parts are those of `pgsites.py`. The primary leads alone, so each failover i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
 from dataclasses import replace
-from typing import Any
 
 import asyncpg
 import pytest
 
-from matriarch.agent import settings
-from matriarch.agent.clock import SECOND, boottime
-from matriarch.agent.config import Environment, ReplicaConfig
+from matriarch.agent.clock import SECOND
 from matriarch.agent.election.leases import new_nonce
-from matriarch.agent.election.takeover import take_over
-from matriarch.agent.heartbeat.messages import HeartbeatView
-from matriarch.agent.instance import Instance
-from matriarch.agent.member_files import MemberFiles
-from matriarch.agent.primary import leadership
-from matriarch.agent.primary.streams import ReplicaAddresses
 from matriarch.agent.standby import follow
-from matriarch.common.errors import Refused
-from matriarch.decide.ha import lease_changes, takeover
-from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.member import Member as Named
-from matriarch.decide.instance import relay, replica_repair
-from matriarch.postgres.config.preload import GateMode
-from matriarch.postgres.config.settings import ServerSettings
-from matriarch.postgres.conninfo import Upstream
-from tests.postgres import pgsites
-from tests.postgres.pgbox import Box, eventually
-from tests.postgres.pgsites import Api, Site, StandIn
+from matriarch.decide.ha import lease_changes
+from matriarch.decide.instance import replica_repair
+from tests.postgres.pgbox import eventually
+from tests.postgres.pgsites import Site
+from tests.postgres.replication.cascade import cascade, lead_by_force, sites, start, streams, write
+
+__all__ = ["sites"]
+
 
 pytestmark = pytest.mark.timeout(240)
-
-
-class Unfenced(StandIn):
-    """With a heartbeat by which a primary in mode `quorum` may always go on."""
-
-    @property
-    def view(self) -> HeartbeatView:
-        return replace(self._view, deadline=boottime() + SECOND)
-
-    @view.setter
-    def view(self, seen: HeartbeatView) -> None:
-        self._view = seen
-
-    async def get(self, instance: str, path: str, *name: str, **more: object) -> dict[str, Any] | None:
-        return {} if path == "/v1/ping" else await super().get(instance, path, *name, **more)
-
-
-@pytest.fixture
-async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> AsyncIterator[list[Site]]:
-    """Three instances or more: the first leads, and the third is to stream from the second."""
-    monkeypatch.setattr(pgsites, "StandIn", Unfenced)
-    monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
-    monkeypatch.setattr(relay, "WELL_FOR", 3 * relay.SECOND)
-    monkeypatch.setattr(relay, "PATIENCE", 2 * relay.SECOND)
-    monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
-    monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
-    real, upstream, places = settings.server_settings, follow.Follower.upstream, ReplicaAddresses
-
-    def from_here(addresses: dict[str, str]) -> ReplicaAddresses:
-        return places(dict.fromkeys(addresses, "127.0.0.1"))  # from where all connect on one machine
-
-    def here(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
-        own = next(m for m in box.members if m.instance == instance.env.instance).settings
-        made = real(instance, names, gate=gate)
-        return replace(
-            made, parameters=own.parameters, preload=(), listen_addresses=own.listen_addresses, port=own.port,
-            system_user=own.system_user,
-        )  # fmt: skip
-
-    def of_this_box(self: follow.Follower, source: Named, address: str) -> Upstream:
-        return replace(upstream(self, source, address), port=box.port)
-
-    async def reachable(address: str) -> None: ...
-
-    monkeypatch.setattr(leadership, "ReplicaAddresses", from_here)
-    monkeypatch.setattr(settings, "server_settings", here)
-    monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
-    monkeypatch.setattr(follow, "_reachable", reachable)
-
-    one = await box.primary()
-    await one.sql("CREATE TABLE t (i int)")
-    status = await one.server.queries.status()
-    assert status is not None
-    assert await one.server.lifecycle.stop("fast")
-    me = Named(one.instance, MemberFiles(one.paths.volume / "member").ensure_incarnation("claim").id)
-    api = Api(LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True))
-    cluster: dict[str, Site] = {}
-    nothing = ReplicaConfig(enabled=False, host="")
-    made = [
-        Site(member, api, nothing, cluster)
-        for member in (one, *map(box.member, range(2, 1 + getattr(request, "param", 3))))
-    ]
-    try:
-        for site in made:
-            await start(site)
-            await (site.leads() if site is made[0] else site.counts(0, within=60))
-        yield made
-    finally:
-        for site in made:
-            await site.crash()
-
-
-async def start(site: Site) -> None:
-    await site.start()
-    cascade(site, wanted=True)
-
-
-def cascade(site: Site, *, wanted: bool, number: int = 0) -> None:
-    """What `site` is told. Where `number` is absent nobody votes: the primary leads alone."""
-    assert site.instance.config is not None
-    cascading = {"orders-3": "orders-2"} if wanted else {}
-    site.instance.config = replace(site.instance.config, number=number, cascading=cascading)
-
-
-async def streams(upstream: Site, member: Site) -> None:
-    """Waits until `member` gets its WAL from `upstream` and from nobody else."""
-
-    async def there() -> bool:
-        if upstream.instance.postgres.status is None:
-            return False
-        senders = await upstream.member.server.queries.replication()
-        return any(s.application_name == str(member.instance.me) and s.state == "streaming" for s in senders)
-
-    await eventually(there, f"{member.member.instance} streams from {upstream.member.instance}", within=60)
-
-
-async def write(site: Site, rows: int) -> None:
-    await site.member.sql(f"INSERT INTO t SELECT generate_series(1, {rows})")
 
 
 async def copies_a_slot(primary: Site, replica: Site) -> None:
@@ -156,20 +45,6 @@ async def has_no_copy(site: Site) -> bool:
         return await site.member.value("SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'") == 0
     except (asyncpg.PostgresError, asyncpg.InternalClientError, OSError):
         return False  # it starts again
-
-
-async def lead_by_force(site: Site) -> None:
-    epoch = site.api.state.epoch
-
-    async def taken() -> bool:
-        try:
-            await take_over(site.instance, epoch)
-        except Refused:  # it was heard a moment ago
-            return False
-        return True
-
-    await eventually(taken, "it takes over", within=30)
-    await site.leads()
 
 
 async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) -> None:

@@ -15,27 +15,12 @@ from matriarch.jobs.topology_spec import Table
 from matriarch.topology.citus import engine, tables
 from matriarch.topology.engine import Operation, Outcome
 from tests.postgres.pgbox import eventually
-from tests.topology.citus.bank import ACCOUNTS, BALANCE, SCHEMA, Transfers, transferring
+from tests.topology.citus.bank import ACCOUNTS, BALANCE, Transfers, transferring
+from tests.topology.citus.support import TABLES, run, start_bank
 from tests.topology.passwords import catalogs_with_passwords, remove_password_files, write_password_files
 from tests.topology.servers import Killed, Servers
 
-TABLES = (Table(name="account", key="id"), Table(name="transfer", key="account"))
 KINDS = "SELECT table_name::text, citus_table_type FROM citus_tables"
-
-
-async def run(servers: Servers, script: str) -> None:
-    session = await servers.client("co")
-    try:
-        await session.execute(script)
-    finally:
-        await session.close()
-
-
-async def start_bank(servers: Servers) -> None:
-    await servers.start("citus", "co", "s1", "s2", tables=TABLES, buckets=6)
-    await servers.settle()
-    await run(servers, SCHEMA)
-    await servers.settle()
 
 
 async def check(servers: Servers, transfers: Transfers) -> None:

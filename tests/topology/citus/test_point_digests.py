@@ -1,6 +1,6 @@
 """When a cluster on Citus needs another restore point."""
 
-from tests.topology.citus.test_engine import run, start_bank
+from tests.topology.citus.support import run, start_bank
 from tests.topology.point_digests import check_digests
 
 

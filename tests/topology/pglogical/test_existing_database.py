@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from matriarch.topology.pglogical.advice import read_warnings
 from matriarch.topology.pglogical.conversion import find_obstacles
+from tests.topology.exports import export
 from tests.topology.ordinary import execute, ordinary_database
 from tests.topology.pglogical.helpers import run
 from tests.topology.servers import Servers
-from tests.topology.test_export import export
 
 SEQUENCES = """
 CREATE SEQUENCE invoice; CREATE SEQUENCE restarted; CREATE SEQUENCE down INCREMENT -1;

@@ -14,15 +14,8 @@ from matriarch.agent.state import GateState, SettingsState, VolumeState
 from matriarch.agent.volume.disk_space import Space
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.preload import GateMode
+from tests.unit.agent.sample_config import DOCUMENT
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
-
-DOCUMENT: dict[str, Any] = {
-    "generation": 3,
-    "instances": ["orders-1"],
-    "sync": {"mode": "sync", "number": 1, "durability": "required"},
-    "database": "app",
-    "owner": "app",
-}
 
 
 class Server(FakeServer):

@@ -10,7 +10,7 @@ from matriarch.agent import config_reader
 from matriarch.agent.config import CONFIG_KEY
 from matriarch.agent.state import ConfigRead
 from matriarch.common.errors import Unavailable
-from tests.unit.agent.test_client_access import DOCUMENT
+from tests.unit.agent.sample_config import DOCUMENT
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 

@@ -25,19 +25,9 @@ from matriarch.common.reasons import Reason
 from matriarch.common.units import quantity
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.spec import GcsStore
+from tests.unit.cli.support import matriarch
 
 NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
-
-
-def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    kept = {k: v for k, v in os.environ.items() if k in ("PATH", "HOME", "LANG")}
-    return subprocess.run(
-        [sys.executable, "-m", "matriarch.cli.main", *arguments],
-        env={**kept, "PYTHONPATH": "operator", "KUBECONFIG": "/nonexistent", **environment},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
 
 
 @pytest.mark.parametrize(

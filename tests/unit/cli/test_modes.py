@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
@@ -11,9 +11,12 @@ import typer.main
 from typer.testing import CliRunner
 
 from matriarch.cli import modes
-from matriarch.cli.kubernetes import cluster
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
+from tests.unit.cli.support import Kubernetes, kubernetes
+
+__all__ = ["kubernetes"]
+
 
 WAYS = {"namespace", "kube_context", "kubeconfig", "wait", "timeout", "output"}
 """What every command does that waits for a resource."""
@@ -39,34 +42,6 @@ KUBERNETES: dict[str, tuple[tuple[str, ...], Mapping[str, str], set[str]]] = {
 
 OTHERWISE = {"url", "store", "reuse"}
 """They choose the way without Kubernetes, or go with what does."""
-
-
-class Kubernetes:
-    """Where every wish is complete, or has failed, at once."""
-
-    def __init__(self, verdict: str = "Complete") -> None:
-        self.verdict = verdict
-        self.made: list[dict[str, Any]] = []
-
-    async def get(self, kind: str, namespace: str, name: str) -> dict[str, Any]:
-        conditions = [{"type": self.verdict, "status": "True", "reason": "Tested", "message": "It is over."}]
-        return {"kind": kind, "metadata": {"name": name}, "status": {"conditions": conditions}}
-
-    async def create(self, obj: dict[str, Any]) -> dict[str, Any]:
-        self.made.append(obj)
-        return obj
-
-    async def call(self, work: Callable[[Any, str], Awaitable[Any]]) -> Any:
-        return await work(self, "prod")
-
-
-@pytest.fixture
-def kubernetes(monkeypatch: pytest.MonkeyPatch) -> Kubernetes:
-    import asyncio
-
-    found = Kubernetes()
-    monkeypatch.setattr(cluster, "call", lambda work, _, **__: asyncio.run(found.call(work)))
-    return found
 
 
 def parameters(command: str) -> dict[str, Any]:

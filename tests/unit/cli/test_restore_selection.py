@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
-from tests.unit.cli.test_modes import Kubernetes, kubernetes
+from tests.unit.cli.support import Kubernetes, kubernetes
 
 __all__ = ["kubernetes"]
 

@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.decide.backup.plan import plan_backup
 from matriarch.decide.jobs import BEGINS_WITHIN, MAX_JOBS, JobState, Phase, Result
-from tests.unit.decide.backup.test_plan import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, job, running
+from tests.unit.decide.backup.samples import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, job, running
 
 ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
 

@@ -14,7 +14,7 @@ from matriarch.jobs import runner as module
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.kube import client
-from tests.unit.jobs.test_spec import SPEC
+from tests.unit.support.sample_jobs import SPEC
 
 
 @dataclass

@@ -22,8 +22,8 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
 from matriarch.resources.jobs.job import job
-from tests.unit.jobs.test_spec import SPEC
 from tests.unit.support.backups_namespace import Namespace, cluster
+from tests.unit.support.sample_jobs import SPEC
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.handler)

@@ -12,23 +12,10 @@ from hypothesis import strategies as st
 from matriarch.common.progress import Progress
 from matriarch.common.reasons import Reason
 from matriarch.jobs import result as job_result
-from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
-from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import spec as repository_spec
-
-SPEC = JobSpec(
-    task="backup",
-    cluster=repository_spec.ClusterIdentity(namespace="prod", name="orders", uid="u-1"),
-    store=repository_spec.StoreSpec(
-        s3=repository_spec.S3Store(bucket="b", prefix="orders", endpoint="https://s3:9000")
-    ),
-    keys=("orders-backup-key",),
-    server=ServerSpec(hosts=("orders-ro", "orders-rw"), prefer="standby"),
-    backup=job_spec.BackupTask(schedule="nightly"),
-    report=job_spec.ProgressTarget(kind="Backup", namespace="prod", name="nightly", uid="u-2"),
-)
+from tests.unit.support.sample_jobs import SPEC
 
 
 def test_round_trip() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,17 +14,7 @@ from dev.host import PROJECT, DevError
 from matriarch.agent.election import ballots
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-
-PACKAGE = PROJECT / "operator/matriarch"
-
-
-def mutated(module: ModuleType, mutant: str) -> Any:
-    """Return a copy of the module with the mutant's patches."""
-    assert module.__file__ is not None
-    source = patched_sources(mutant, PACKAGE)[Path(module.__file__).resolve()]
-    copy = ModuleType(module.__name__)
-    exec(compile(source, module.__file__, "exec"), vars(copy))
-    return copy
+from tests.unit.support.mutants import PACKAGE, mutated
 
 
 @pytest.mark.parametrize("mutant", MUTANTS)

@@ -18,7 +18,7 @@ from tests.postgres.backup import faultproxy
 from tests.postgres.backup.azurebed import azure, azure_spec
 from tests.postgres.backup.faultbed import Hasty, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
-from tests.postgres.backup.repository import test_store_call_faults as shared
+from tests.postgres.backup.repository import store_calls as shared
 
 RANGE = 1 << 10  # bytes per block and per download, so that small objects need several requests
 LARGE = bytes(range(251)) * 10

@@ -21,7 +21,7 @@ from tests.postgres.backup import faultproxy
 from tests.postgres.backup.faultbed import Hasty, rounds
 from tests.postgres.backup.faultproxy import PASSING, Fault, Request
 from tests.postgres.backup.gcsbed import Google, gcs, gcs_spec
-from tests.postgres.backup.repository.test_store_call_faults import BIG, CALLS, SMALL, give_up, upload
+from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, give_up, upload
 
 OUTAGE = 3.0  # seconds that a call waits for a store that is away
 READ_TIMEOUT = 1.5  # seconds; longer than the emulator ever takes for the little that is sent here

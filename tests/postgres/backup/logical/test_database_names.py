@@ -19,7 +19,7 @@ from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, load_by_hand, make_backup
-from tests.postgres.backup.physical.test_physical_cli import matriarch
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.drill.drillbed import drill
 
 OPERATOR_OBJECTS = (

@@ -43,8 +43,8 @@ from tests.postgres.backup.bed import (
     local,
     make_backup,
 )
-from tests.postgres.backup.logical.test_large_tables import at_first_rows
-from tests.postgres.backup.physical.test_standalone_decryptor import decrypt
+from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
     pytest.mark.skipif(NATIVE is None, reason="there was no compiler"),

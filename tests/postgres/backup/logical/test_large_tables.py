@@ -6,7 +6,6 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +19,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.sql import server as server_module
 from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_in, local, make_backup
+from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
     pytest.mark.skipif(NATIVE is None, reason="there was no compiler"),
@@ -231,21 +231,6 @@ def test_rows_that_mean_ill_command_nothing(
             assert depth == 1, line
     assert depth == 0
     assert len(keys) == 3
-
-
-def at_first_rows(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -> None:
-    """Have something happen when the first rows of a table came."""
-    original = copy_reader._Reader._messages
-    done: list[bool] = []
-
-    def messages(reader: Any) -> None:
-        if not done:
-            done.append(True)
-            with ThreadPoolExecutor(1) as elsewhere:  # this thread has an event loop that runs
-                elsewhere.submit(act).result()
-        original(reader)
-
-    monkeypatch.setattr(copy_reader._Reader, "_messages", messages)
 
 
 def fails(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | Unavailable:

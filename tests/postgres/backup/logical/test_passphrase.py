@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -14,18 +11,11 @@ import pytest
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import Postgres
+from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.logical.passphrase_command import matriarch
 from tests.postgres.backup.physbed import started
-from tests.postgres.backup.physical.test_standalone_decryptor import decrypt
 
 OLD, NEW = "passphrase:your-key", "passphrase:purple kettle café orbit seven"
-
-
-def matriarch(key: str, *words: object, code: int = 0) -> subprocess.CompletedProcess[str]:
-    environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": key}
-    command = [sys.executable, "-m", "matriarch.cli.main", *map(str, words)]
-    ran = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert ran.returncode == code, ran.stdout + ran.stderr
-    return ran
 
 
 @pytest.mark.timeout(300)

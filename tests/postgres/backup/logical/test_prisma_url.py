@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import BestAvailableEncryption
 from matriarch.common.errors import Refused
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, in_loop
-from tests.postgres.backup.physical.test_physical_cli import matriarch
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.pgbox import Authority
 
 POOL = "schema=shop&connection_limit=5&pool_timeout=2&connect_timeout=15&socket_timeout=5&pgbouncer=true"

@@ -21,10 +21,10 @@ from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, physical_restore, started
-from tests.postgres.backup.physical.test_physical_cli import matriarch
-from tests.postgres.backup.physical.test_physical_sources import wait_for
+from tests.postgres.backup.timing import wait_for
 
 
 @pytest.fixture

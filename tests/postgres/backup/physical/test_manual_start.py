@@ -20,8 +20,7 @@ from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CLUSTER, KEY, local
-from tests.postgres.backup.physical.test_physical_cli import matriarch
-from tests.postgres.backup.physical.test_standalone_decryptor import decrypt
+from tests.postgres.backup.commands import decrypt, matriarch
 from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION, Box
 
 SOMEBODY = 4321

@@ -3,28 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
-from tests.postgres.backup.bed import KEY, Postgres
+from tests.postgres.backup.bed import Postgres
+from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import started
-
-
-def matriarch(*words: str, code: int = 0, said: bool = False) -> str:
-    """Its output; what it said beside it when it failed, or when that is wanted."""
-    environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
-    done = subprocess.run(
-        [sys.executable, "-m", "matriarch.cli.main", *words],
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout if code == 0 and not said else done.stderr
 
 
 def test_from_backup_to_a_server(source: Postgres, short_folder: Path, tmp_path: Path) -> None:

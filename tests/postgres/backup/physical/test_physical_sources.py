@@ -28,6 +28,7 @@ from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
 from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started
+from tests.postgres.backup.timing import wait_for
 
 
 def test_a_standby_under_load(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
@@ -184,15 +185,6 @@ def test_a_replica_that_goes_over_to_a_new_primary_in_the_middle(
     finally:
         replica.stop()
         heir.stop()
-
-
-def wait_for(standby: Postgres, primary: Postgres) -> None:
-    """Until it has replayed what there is."""
-    (end,) = primary.sql("SELECT pg_current_wal_flush_lsn()::text")[0]
-    until = time.monotonic() + 60
-    while not standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{end}'")[0][0]:
-        assert time.monotonic() < until
-        time.sleep(0.05)
 
 
 def test_wal_that_is_gone_at_the_end_leaves_no_backup(

@@ -5,9 +5,7 @@ from __future__ import annotations
 import hashlib
 import signal
 import subprocess
-import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,19 +14,11 @@ from matriarch.repository.crypto.keys import PrivateKey
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import KEY, ODD, Postgres, local, make_backup, s3_spec
+from tests.postgres.backup.commands import decrypt, matriarch
 from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing
 from tests.postgres.backup.physbed import physical_backup, started
-from tests.postgres.backup.physical.test_physical_cli import matriarch
 
-SCRIPT = Path(__file__).parents[4] / "docs" / "recovery" / "matriarch-decrypt.py"
 PAIR = PrivateKey(bytes(range(7, 39)))
-
-
-def decrypt(*words: Any, fails: bool = False) -> str:
-    """Its output. -I and another folder: neither this tree nor anything installed beside it is importable as ours."""
-    ran = subprocess.run([sys.executable, "-I", SCRIPT, *words], capture_output=True, text=True, check=False, cwd="/")
-    assert (ran.returncode != 0) == fails, ran.stdout + ran.stderr
-    return ran.stdout + ran.stderr
 
 
 def download(spec: StoreSpec, s3server: S3Server, folder: Path) -> Path:

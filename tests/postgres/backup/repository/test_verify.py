@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.postgres.backup.bed import KEY, Postgres, local, make_backup
-from tests.postgres.backup.physical.test_physical_cli import matriarch
+from tests.postgres.backup.commands import matriarch
 
 
 @pytest.mark.parametrize("method", ["logical", "physical"])

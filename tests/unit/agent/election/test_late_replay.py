@@ -2,38 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.agent.clock import SECOND
 from matriarch.agent.election import voting
 from matriarch.agent.election.ballots import parse_ballot
 from matriarch.agent.election.candidate import ElectionDeferred, complete_handed_over_election, run_election
-from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.primary import demotion
-from matriarch.agent.state import PrimaryState
 from matriarch.common.errors import Refused
 from matriarch.controller.cluster.facts import agent
 from matriarch.decide.cluster.switchover import best_target
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.election import LONG_REPLAY, REPLAYED_ALIKE, choose_winner
-from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.decide.cluster.test_rollout import ready
-from tests.unit.support.agent_fakes import FakeInstance, FakeServer
-from tests.unit.support.herd import QUORUM, A, B, C, Herd
+from tests.unit.agent.election.replay_fakes import END, herd_of, primary, sender
+from tests.unit.decide.cluster.samples import ready
+from tests.unit.support.herd import A, B, C, Herd
 
 MIB = 1 << 20
-END = 8 << 30
 ALIKE = {m: WalPosition(1, END) for m in (A, B, C)}
 
 
@@ -64,14 +55,6 @@ def test_of_equal_wal_the_replayed_one_wins(
 def test_however_late_it_is_who_holds_more_wins(found: dict[Member, WalPosition], replayed: dict[Member, int]) -> None:
     far = {m: WalPosition(p.timeline, p.lsn * MIB) for m, p in found.items()}
     assert far[choose_winner(far, {}, {m: lsn * MIB for m, lsn in replayed.items()})] == max(far.values())
-
-
-def herd_of(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> Herd:
-    """`b` and `c`: bytes that these have to replay; `more`: bytes that B alone received. Their holder is gone."""
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
-    herd.b.server.replayed, herd.c.server.replayed = END + more - b, END - c  # type: ignore[attr-defined]
-    herd.now += 10 * SECOND
-    return herd
 
 
 async def test_one_that_is_current_is_elected_although_another_has_the_lower_name(
@@ -150,34 +133,6 @@ async def test_nor_does_it_take_what_another_hands_over(monkeypatch: pytest.Monk
 
 
 # --- planned ----------------------------------------------------------------------------------------------------------
-
-
-def sender(replayed: int, sent: int = END) -> WalSender:
-    return WalSender(1, STREAM_ROLE, str(B), "10.0.0.2", "streaming", sent, sent, replayed, None, datetime.now(UTC))
-
-
-def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
-    """`looks`: what each look at pg_stat_replication finds; the last one stays."""
-    left = list(looks)
-
-    async def replication() -> list[WalSender]:
-        return [left.pop(0) if len(left) > 1 else left[0]]
-
-    async def look() -> Any:
-        return SimpleNamespace(flushed_lsn=END)
-
-    return FakeInstance(
-        lease=lease,
-        me=A,
-        is_holder=True,
-        server_role="primary",
-        poll_postgres=look,
-        env=SimpleNamespace(instance="orders-1"),
-        server=FakeServer(replication=replication),
-        primary=PrimaryState(switchover={}),
-        wake_loop=lambda: None,
-        is_frozen=frozen.__contains__,
-    )
 
 
 async def test_an_heir_with_much_to_replay_is_refused_at_once() -> None:

@@ -28,8 +28,8 @@ from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space, State
 from matriarch.postgres.standby_names import render_names
-from tests.unit.project.test_mutants import mutated
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
+from tests.unit.support.mutants import mutated
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7

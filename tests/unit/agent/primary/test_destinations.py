@@ -15,26 +15,8 @@ from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.routing import REST
-from matriarch.postgres.conninfo import STREAM_ROLE
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _sender, _told
 from tests.unit.support.agent_fakes import FakeInstance
-
-ADDRESSES = {"orders-1": "192.0.2.1", "orders-2": "192.0.2.2", "orders-3": "192.0.2.3"}
-
-
-class _Peers:
-    def __init__(self) -> None:
-        self.says: dict[str, Any] | Exception = {"lets_in": False}
-        self.asked: list[str] = []
-
-    async def get(self, name: str, path: str, *, timeout: float) -> dict[str, Any]:
-        self.asked.append(name)
-        if isinstance(self.says, Exception):
-            raise self.says
-        return self.says
-
-
-def _sender(name: str, state: str = "streaming") -> Any:
-    return SimpleNamespace(role=STREAM_ROLE, state=state, application_name=f"{name}-{'a' * 12}")
 
 
 def _slice(addresses: list[str], before: str = "") -> dict[str, Any]:
@@ -55,12 +37,6 @@ def _readers(peers: _Peers) -> ReadableReplicas:
     config = SimpleNamespace(instances=("orders-1", "orders-2", "orders-3", "orders-4"), delays={"orders-3": 60})
     instance = FakeInstance(config=config, addresses=ADDRESSES, peers=peers, is_frozen=lambda _: False)
     return ReadableReplicas(instance)  # type: ignore[arg-type]
-
-
-async def _told(of: ReadableReplicas, *senders: Any) -> frozenset[str]:
-    of.readable(senders)
-    await asyncio.sleep(0.01)
-    return of.readable(senders)
 
 
 async def test_replicas_that_stream_and_let_clients_in(peers: _Peers) -> None:

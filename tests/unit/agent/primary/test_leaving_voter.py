@@ -17,7 +17,7 @@ from matriarch.agent.standby.follow import Follower
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster import actions
 from matriarch.decide.ha.lease import Promotion
-from tests.unit.agent.primary.test_stuck_primary import Cluster
+from tests.unit.agent.primary.cluster_fakes import Cluster
 from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.cluster_world import names
 from tests.unit.support.cluster_world import world as cluster

@@ -19,8 +19,8 @@ from matriarch.decide.ha.lease import CleanStop, Promotion
 from matriarch.decide.ha.lease_changes import set_switchover_target
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.agent.primary.test_mode_change import NAMES, QUORUM, A, B, C, Stage
-from tests.unit.agent.primary.test_stuck_primary import TWO, Cluster
+from tests.unit.agent.primary.cluster_fakes import TWO, Cluster
+from tests.unit.agent.primary.mode_fakes import NAMES, QUORUM, A, B, C, Stage
 from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import Postgres
 

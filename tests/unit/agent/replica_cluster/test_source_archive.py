@@ -40,8 +40,8 @@ from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
 from tests.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
-from tests.unit.decide.replica_cluster.test_rules import FOLLOWS, HERE
-from tests.unit.decide.replica_cluster.test_status import NOW, facts
+from tests.unit.decide.replica_cluster.sample_leases import FOLLOWS, HERE
+from tests.unit.decide.replica_cluster.sample_status import NOW, facts
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")

@@ -13,7 +13,7 @@ from matriarch.repository import catalog, ownership
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.cli.test_main import matriarch
+from tests.unit.cli.support import matriarch
 from tests.unit.support.stored_backups import KEY, SYSTEM, add, ids
 
 

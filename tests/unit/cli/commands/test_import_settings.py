@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from matriarch.cli.commands.import_settings import GCS_KEY_PLACEHOLDER, import_settings
-from tests.unit.cli.test_main import matriarch
+from tests.unit.cli.support import matriarch
 
 FILES = sorted((Path(__file__).parents[1] / "settings_import").glob("*.env"))
 

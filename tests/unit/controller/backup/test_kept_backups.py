@@ -16,8 +16,8 @@ from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.drill_job import DrillJobTemplate, DrillVolume, drill_job
-from tests.unit.resources.jobs.test_job import WISH
 from tests.unit.support.backups_namespace import NOW, OFTEN, Namespace, backup, cluster, make, schedule
+from tests.unit.support.sample_jobs import WISH
 
 
 @pytest.mark.parametrize(

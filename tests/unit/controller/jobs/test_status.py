@@ -12,7 +12,7 @@ from matriarch.common import reasons
 from matriarch.controller.jobs.status import job_status
 from matriarch.decide.jobs import JobState
 from matriarch.jobs import result
-from tests.unit.controller.backup.test_status import MADE
+from tests.unit.support.sample_jobs import MADE
 
 NOW = datetime(2026, 3, 1, 2, 10, tzinfo=UTC)
 GOOD = result.Result(ok=True, task="backup", reason=reasons.Reason.COMPLETED, message="ok")

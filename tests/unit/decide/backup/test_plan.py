@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -15,50 +15,12 @@ from matriarch.decide.backup.plan import BackupFacts, ClusterFacts, plan_backup,
 from matriarch.decide.jobs import MAX_JOBS, JobDependency, JobFacts, JobState, Phase, Result
 from matriarch.decide.operations.holder import BACKUP, RESTORE, Operation
 from matriarch.decide.verdict import Readiness, Verdict
+from tests.unit.decide.backup.samples import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, SECRET, facts, job, running
 
-NOW = datetime(2026, 3, 1, 2, tzinfo=UTC)
-MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
-FILE = "backup-2026-03-01T02:00:00.000Z-abc123.sql.gz.enc"
-CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None)
 NO_STORE = Verdict(Readiness.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
-SECRET = JobDependency(
-    kind="Secret",
-    name="s3",
-    holds="the credentials of store offsite",
-    keys=("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"),
-    found=frozenset({"ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "other"}),
-)
 CLAIM = JobDependency(
     kind="PersistentVolumeClaim", name="orders-backups", holds="the backups of store local", found=frozenset()
 )
-
-
-def facts(**given: Any) -> BackupFacts:
-    base: dict[str, Any] = {
-        "name": "by-hand",
-        "cluster_name": "orders",
-        "created": NOW,
-        "now": NOW,
-        "lacks_since": None,
-        "phase": None,
-        "backup_id": None,
-        "jobs_made": 0,
-        "job_seen": False,
-        "cluster": CLUSTER,
-        "needs": (SECRET,),
-        "holder": None,
-        "job": None,
-        "result": None,
-    }
-    return BackupFacts(**{**base, **given})
-
-
-def running(**given: Any) -> BackupFacts:
-    return facts(**{"phase": Phase.RUNNING, "backup_id": FILE, "jobs_made": 1, "job_seen": True, **given})
-
-
-def job(state: JobState = JobState.ACTIVE, **given: Any) -> JobFacts:
-    return JobFacts(name="orders-backup-1", state=state, **given)
 
 
 def test_the_name_is_written_down_before_a_job_is_made() -> None:
@@ -233,9 +195,6 @@ def test_what_the_job_s_end_means(given: Any, phase: Phase, reason: str) -> None
     assert (plan.phase, plan.verdict.reason) == (phase, reason)
     assert plan.finished == phase.over
     assert plan.verdict.message.endswith((".", "Unavailable"))
-
-
-NO_MEMBER = Verdict(Readiness.WORKING, "NoMember", "None is ready to be read.")
 
 
 def test_a_job_that_nobody_takes_holds_up_others_for_an_hour() -> None:

@@ -13,14 +13,8 @@ from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod, Restart
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Pod
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness
+from tests.unit.decide.cluster.samples import ready
 from tests.unit.support.cluster_world import World, names, world
-
-
-def ready(count: int = 3, **wish: object) -> World:
-    w = world(count, **wish)
-    assert w.settle().verdict.standing is Readiness.READY
-    w.log.clear()
-    return w
 
 
 def taken(w: World) -> list[str]:

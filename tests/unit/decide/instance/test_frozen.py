@@ -17,8 +17,8 @@ from matriarch.agent.standby.connection_probe import ConnectionProbe
 from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import BELIEVED_FOR, PROBE_EVERY, SECOND
-from tests.unit.agent.election.test_late_replay import END, herd_of, primary, sender
-from tests.unit.agent.primary.test_destinations import ADDRESSES, _Peers, _sender, _told
+from tests.unit.agent.election.replay_fakes import END, herd_of, primary, sender
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _sender, _told
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
 

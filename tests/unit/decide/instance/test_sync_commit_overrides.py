@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride, warnings
-from tests.unit.agent.primary.test_mode_change import ALONE, QUORUM, Stage
+from tests.unit.agent.primary.mode_fakes import ALONE, QUORUM, Stage
 
 
 @pytest.mark.parametrize(

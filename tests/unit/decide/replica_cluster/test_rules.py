@@ -15,18 +15,15 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.role import RoleFacts, next_step
 from matriarch.decide.replica_cluster import designation, promotion, source, token
 from matriarch.decide.replica_cluster.designation import REPLACE_AFTER, TURN
-from matriarch.decide.replica_cluster.following import bootstrapped, demoted, initial, promoted
+from matriarch.decide.replica_cluster.following import demoted, initial, promoted
 from matriarch.decide.replica_cluster.promotion import PromotionRequest
 from matriarch.decide.replica_cluster.site import Site
 from matriarch.decide.replica_cluster.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
+from tests.unit.decide.replica_cluster.sample_leases import FOLLOWS, HERE, LINE, A, B, C
 
-A, B, C = (Member(f"dr-{i}", f"{i}" * 12) for i in (1, 2, 3))
-LINE = (Switch(2, 1, 100),)
-FOLLOWS = replace(bootstrapped(initial("dr-1"), A, "7", LINE, "n"), epoch=5)
 TOKEN = Token("7", 2, 500, 4, "prod/orders", "n1")
 TEXT = token.encode(TOKEN)
-HERE = WalPosition(2, 620)
 
 
 # --- the step -----------------------------------------------------------------------------------------------------

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import UTC, datetime
 
 import pytest
 
@@ -11,62 +10,20 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.decide.cluster.actions import BeginSwitchover, CreateLease
 from matriarch.decide.cluster.facts import (
-    Agent,
-    Claim,
     ClusterSnapshot,
-    DesiredCluster,
-    Instance,
-    Pod,
-    SavedState,
     Site,
-    Stream,
 )
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.conditions import cluster_conditions
-from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.member import Member
 from matriarch.decide.replica_cluster import status as replica_cluster_status
-from matriarch.decide.replica_cluster.following import bootstrapped, initial, promoted
+from matriarch.decide.replica_cluster.following import initial, promoted
 from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import config
 from matriarch.resources.pod import pod, pod_hash
 from tests.api_manifests import DEMOTION_TOKEN, REPLICA, manifest
-
-NOW = datetime(2026, 1, 1, tzinfo=UTC)
-A, B = Member("dr-1", "a"), Member("dr-2", "b")
-FOLLOWS = bootstrapped(initial("dr-1"), A, "7", (), "n")
-STREAMS = Site(streaming=True)
-
-
-def instance(
-    member: Member, *, site: Site | None = None, streams: tuple[Member, ...] = (), ready: bool = True
-) -> Instance:
-    return Instance(
-        member.instance,
-        "v1",
-        Pod(f"uid-{member.instance}", "v1", running=True, ready=ready, node="n", ip="10.0.0.1"),
-        Claim(f"claim-{member.instance}", 1),
-        Agent(
-            role="replica",
-            state="running",
-            ready=ready,
-            incarnation=member.incarnation,
-            site=site,
-            streams=tuple(Stream(m.instance, m.incarnation, "streaming", 0) for m in streams),
-        ),
-    )
-
-
-def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **wish: object) -> ClusterSnapshot:
-    fields: dict[str, object] = {"number": 1, "storage": 1, "replica": True, "source": "orders-rw", **wish}
-    return ClusterSnapshot(
-        DesiredCluster("dr", ("dr-1", "dr-2"), **fields),  # type: ignore[arg-type]  # fields of Wish by name
-        (instance(A, site=site, streams=(B,)), instance(B)),
-        lease,
-        memory=SavedState(holder="dr-1", system_identifier="7"),
-    )
+from tests.unit.decide.replica_cluster.sample_status import FOLLOWS, NOW, facts
 
 
 def test_a_new_replica_cluster_gets_a_lease_that_lets_nobody_initialise() -> None:

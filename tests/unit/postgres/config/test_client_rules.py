@@ -6,15 +6,8 @@ import pytest
 
 from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.hba import render_hba
+from tests.unit.postgres.config.samples import GOOD
 
-GOOD = {
-    "hostssl app app 10.0.0.0/8 scram-sha-256": "hostssl app app 10.0.0.0/8 scram-sha-256",
-    " host\tall   all all reject  # do not trust others": "host all all all reject",
-    'hostnossl "my db#1", shop +readers,"trust" ::1/128 md5': 'hostnossl "my db#1",shop +readers,"trust" ::1/128 md5',
-    "host sameuser all 10.1.2.3 255.255.0.0 md5": "host sameuser all 10.1.0.0/16 md5",
-    "hostssl all reports .example.com cert": "hostssl all reports .example.com cert",
-    "hostssl all käufer samenet md5 clientcert=verify-full": "hostssl all käufer samenet md5 clientcert=verify-full",
-}
 TRUST = ["trust", "TRUST", '"trust"', 'tr"ust"', '""trust', "trust#", "trust,", "md5,trust", "255.0.0.0 trust"]
 BAD = [
     *(f"host all all 10.0.0.0/8 {method}" for method in (*TRUST, "ident", "peer", "password", "ldap", "cert")),

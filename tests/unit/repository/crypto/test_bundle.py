@@ -18,7 +18,7 @@ from matriarch.repository.crypto import bundle
 from matriarch.repository.crypto.keys import Kek, LocalKey, PrivateKey
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.repository.crypto.test_standalone_decryptor import SCRIPT
+from tests.unit.repository.crypto.decryptor import SCRIPT
 from tests.unit.support.stored_backups import KEY, SYSTEM, add
 
 PHRASE = "correct horse battery staple"

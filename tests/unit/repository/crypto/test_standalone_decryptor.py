@@ -13,11 +13,10 @@ from typing import Any
 
 import pytest
 
-from dev.host import PROJECT
 from matriarch.repository.crypto.format import seal
 from matriarch.repository.crypto.keys import Dek, Kek
+from tests.unit.repository.crypto.decryptor import SCRIPT
 
-SCRIPT = PROJECT / "docs" / "recovery" / "matriarch-decrypt.py"
 VECTORS = json.loads((Path(__file__).parent / "backup_format_vectors.json").read_text())
 
 

@@ -22,7 +22,7 @@ from matriarch.repository.crypto.format import Opener, seal
 from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, PrivateKey, PublicKey, open_slots
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.repository.crypto.test_standalone_decryptor import SCRIPT
+from tests.unit.repository.crypto.decryptor import SCRIPT
 from tests.unit.support.archive_world import CLUSTER, named, wal
 from tests.unit.support.stored_backups import KEY, SYSTEM, add, files
 

@@ -15,24 +15,7 @@ from matriarch.repository.spec import STORE_FOLDER
 from matriarch.resources import names
 from matriarch.resources.jobs import job as module
 from matriarch.resources.jobs.job import DEADLINE, JobTemplate, deadline, job, job_name, labels, logical_memory
-from matriarch.resources.store_secrets import SecretFiles
-
-UID = "1a2b3c4d-5e6f-7a8b-9c0d-1e2f3a4b5c6d"
-OWNER = {"apiVersion": "matriarch.dev/v1alpha1", "kind": "Backup", "metadata": {"name": "b", "uid": UID}}
-WISH = JobTemplate(
-    name="orders-backup-1",
-    namespace="prod",
-    cluster="orders",
-    owner=OWNER,
-    image="postgres:17",
-    task="{}",
-    command=("python", "-m", "matriarch.backup.job"),
-    purpose="backup",
-    account="orders-backup",
-    tls="orders-backup-tls",
-    keys=(SecretFiles(secret="orders-backup-key", files={"key": "backup-key"}),),
-    store=(SecretFiles(secret="s3", files={"ACCESS_KEY_ID": "access-key", "SECRET_ACCESS_KEY": "secret-key"}),),
-)
+from tests.unit.support.sample_jobs import UID, WISH
 
 
 def pod(wish: JobTemplate) -> dict[str, Any]:

@@ -28,7 +28,7 @@ from matriarch.repository import records
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
 from tests.metric_samples import samples
-from tests.unit.resources.jobs.test_job import WISH
+from tests.unit.support.sample_jobs import WISH
 
 DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
 

@@ -1,0 +1,45 @@
+"""A cluster with a logical backup, and the results of its restore Jobs."""
+
+from __future__ import annotations
+
+from matriarch.common.reasons import Reason
+from matriarch.jobs.result import RestoreResult, Result
+from matriarch.kube.client import Object
+from tests.apiserver.backup_world import World, backup_result
+from tests.apiserver.backup_world import task as task_of
+
+FILE = "backup-2026-03-01T02:00:00.000Z-abcdef2345.sql.gz.enc"
+
+
+async def source(world: World) -> None:
+    """A cluster with a complete Backup, made as the reconciler makes it."""
+    await world.credentials()
+    await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
+    await world.serve_authority("orders")
+    await world.make("Backup", "good", {"cluster": "orders"})
+    backup = await world.look("Backup", "good")
+    (job,) = await world.jobs("backup")
+    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    assert (await world.look("Backup", "good"))["status"]["phase"] == "Complete"
+
+
+async def verified(world: World, name: str) -> Object:
+    """The check of the backup ended well."""
+    await world.look("Restore", name)
+    (job,) = await world.jobs("verify")
+    told = task_of(job).verify
+    assert told is not None
+    checked = backup_result(FILE if told.backup == "latest" else told.backup, task="verify")
+    await world.finish(job, checked)
+    return await world.look("Restore", name)
+
+
+def restored(name: str) -> Result:
+    done = RestoreResult(
+        backup_id="abcdef2345", backup_name=name, databases=("shop",), tables=8, rows=214_000, sequences=3, amcheck=True
+    )
+    return Result(ok=True, task="restore", reason=Reason.COMPLETED, message="ok", restore=done)
+
+
+def states(restore: Object) -> dict[str, str]:
+    return {step["name"]: step["state"] for step in restore["status"]["steps"]}

@@ -1,0 +1,60 @@
+"""Start a Migration, and complete its Jobs."""
+
+from __future__ import annotations
+
+import contextlib
+
+from matriarch.controller.queue import Key
+from matriarch.jobs.migration_spec import HistoryResult, MigrationResult
+from matriarch.jobs.result import Result
+from tests.apiserver.backup_world import Dying, backup_result, condition, task
+from tests.e2e.operations import application
+
+IMAGE = {"cluster": "orders", "source": {"image": {"name": "shop:1"}}}
+
+
+def result(pending, failure=None, failed=()):
+    history = HistoryResult(applied_count=2 - pending, pending_count=pending, failed=failed)
+    report = MigrationResult(source_digest="d1", history=history)
+    return Result(ok=not failure, task="migrate", reason=failure or "Completed", message="Done.", migration=report)
+
+
+async def start(world, **spec):
+    await world.cluster()
+    await world.credentials()
+    await world.make("Deployment", "works", application(2)["spec"], metadata={"labels": {"app": "works"}})
+    await world.make("Migration", "shop", {**IMAGE, **spec})
+
+
+async def play(world, deploy):
+    """Do what Kubernetes would: finish every open Job, and report the Deployment's Pods as gone."""
+    for job in await world.jobs():
+        if not job["status"].get("conditions"):
+            spec = task(job)
+            if spec.backup is not None:
+                await world.finish(job, backup_result(spec.backup.name))
+            elif spec.migrate is not None or spec.rehearse is not None:
+                outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else result(2)
+                if outcome is not None:
+                    await (world.finish if outcome.ok else world.refuse)(job, outcome)
+    generation = (await world.kube.get("Deployment", world.namespace, "works"))["metadata"]["generation"]
+    observed = {"status": {"observedGeneration": generation}}
+    await world.kube.patch("Deployment", world.namespace, "works", observed, subresource="status")
+
+
+async def drive(world, until, deploy=None, *, crash=False):
+    """Reconcile until the Ready condition has the reason `until`. With `crash`, each controller makes one write."""
+    for _ in range(80):
+        world.forget()
+        world.kube.dies_before = world.kube.changes + 1 if crash else None
+        world.env.queue.add(Key("Migration", world.namespace, "shop"))
+        with contextlib.suppress(Dying):
+            await world.run()
+        world.kube.dies_before = None
+        world.forget()
+        await world.look_backups("orders")
+        found = await world.kube.get("Migration", world.namespace, "shop")
+        if (condition(found, "Ready") or ("", ""))[1] == until:
+            return found
+        await play(world, deploy)
+    raise AssertionError(found["status"])

@@ -1,0 +1,31 @@
+"""Serve the dashboard without Kubernetes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from dev.host import PROJECT
+from dev.kubectl import wait
+from dev.ports import free_port
+
+
+@contextmanager
+def serve(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
+    """Run `matriarch serve`, and yield its address and its process."""
+    port, log = free_port("127.0.0.1"), folder / "serve.log"
+    command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--url", url, "--port", str(port)]
+    command += ["--store", str(folder / "store"), "--unencrypted", *options]
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder)}
+    with log.open("wb") as output:
+        process = subprocess.Popen(command, cwd=folder, env=environment, stdout=output, stderr=output)
+    try:
+        wait("matriarch serve", lambda: f":{port}/" in log.read_text(), timeout=60, show=log.read_text)
+        yield f"http://127.0.0.1:{port}", process
+    finally:
+        process.terminate()
+        process.wait(30)

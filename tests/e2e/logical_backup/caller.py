@@ -1,0 +1,55 @@
+"""A client of the REST API."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from dataclasses import dataclass
+from typing import Any
+
+import aiohttp
+
+from dev.kubectl import wait
+
+BUCKET, NAME = "e2e-web", "matriarch-web"
+BACKUPS = "/api/database/backup"
+END = 300.0  # seconds in which every backup and restore here comes to an end, on a busy machine
+
+
+@dataclass(frozen=True)
+class Caller:
+    """Somebody with a token, and the certificate that everybody may read."""
+
+    address: str
+    authority: str
+    token: str
+
+    def ask(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
+        async def call() -> tuple[int, Any]:
+            async with (
+                aiohttp.ClientSession(headers={"Authorization": f"Bearer {self.token}"}) as session,
+                session.request(
+                    method,
+                    f"https://{self.address}{path}",
+                    json=body,
+                    ssl=ssl.create_default_context(cadata=self.authority),
+                    server_hostname=NAME,
+                    timeout=aiohttp.ClientTimeout(total=60),
+                ) as answer,
+            ):
+                return answer.status, await answer.json()
+
+        return asyncio.run(call())
+
+    def done(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
+        """Start an operation, and poll it until it has completed."""
+        status, made = self.ask("POST", path, body)
+        assert status == 202, made
+
+        def seen() -> dict[str, Any] | None:
+            _, found = self.ask("GET", made["watch"])
+            return found if found["state"] in ("Complete", "Failed") else None
+
+        found = wait(f"the end of {made['watch']}", seen, timeout=END)
+        assert found["state"] == "Complete", found
+        return found

@@ -1,0 +1,74 @@
+"""Operations on a cluster that the tests of several features need."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import uuid
+from datetime import UTC, datetime, timedelta
+
+from dev.kubebox.node import PAUSE
+from dev.kubectl import Kubectl, Object, wait
+from dev.product import Cluster
+
+
+def another(orders: Cluster) -> str:
+    primary = orders.primary
+    return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
+
+
+def application(replicas: int) -> Object:
+    """Pods that have nothing to do, under the label that a Restore names."""
+    secure = {
+        "runAsNonRoot": True, "runAsUser": 1000, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }  # fmt: skip
+    container = {"name": "works", "image": PAUSE, "imagePullPolicy": "Never", "securityContext": secure}
+    labels = {"app": "works"}
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": "works", "labels": labels},
+        "spec": {
+            "replicas": replicas,
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
+        },
+    }
+
+
+def window(*, is_open):
+    return {"start": f"{datetime.now(UTC) + timedelta(hours=-1 if is_open else 6):%H:%M}", "hours": 3}
+
+
+def maintain(cluster, *arguments):
+    command = [sys.executable, "-m", "matriarch.cli.main", "maintain", cluster.name, "-n", cluster.namespace]
+    done = subprocess.run(
+        [*command, "-o", "json", "--timeout", "180", *arguments],
+        env={**os.environ, "KUBECONFIG": str(cluster.kubectl.kubeconfig)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.stdout, done.stderr
+    return json.loads(done.stdout)
+
+
+def drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
+    """One drill on demand; the schedule when it is over."""
+    wish = uuid.uuid4().hex[:8]
+    kubectl.patch("backupschedule", schedule, namespace, {"metadata": {"annotations": {"matriarch.dev/drill": wish}}})
+
+    def over() -> Object | None:
+        found = kubectl.need("backupschedule", schedule, namespace)
+        drills = found.get("status", {}).get("drill") or {}
+        return found if drills.get("handled") == wish and not drills.get("active") else None
+
+    def show() -> str:
+        jobs = kubectl.list("job", namespace, "matriarch.dev/job=drill")
+        pods = kubectl.list("pod", namespace, "matriarch.dev/job=drill")
+        return str([j.get("status") for j in jobs]) + str([p.get("status") for p in pods])
+
+    return wait(f"drill {wish} of {schedule}", over, timeout=300, show=show)

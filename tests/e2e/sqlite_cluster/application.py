@@ -1,0 +1,87 @@
+"""A SQLite cluster and an application that uses it."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import uuid
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+import yaml
+
+from dev import cluster as dev_cluster
+from dev.host import PROJECT
+from dev.kubectl import Kubectl, Object, holds, wait
+from dev.product import Cluster, one_shot, resource, s3_store
+
+BUCKET = "e2e-sqlite"
+TIMEOUT = 300.0
+CONNECT = "import json, os, sys, time, apsw; db = apsw.Connection(os.environ['DATABASE_URL'].removeprefix('file:'))"
+SERVE = f"""{CONNECT}
+import signal; signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+db.set_busy_timeout(5000); db.execute('SELECT 1 FROM sqlite_schema').fetchall(); time.sleep(3600)"""
+"""The application keeps the database open, and leaves its WAL behind when it is stopped."""
+QUERY = f"{CONNECT}; db.set_busy_timeout(5000); print(json.dumps(db.execute(sys.argv[1]).fetchall()))"
+NOTES = "CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('first')"
+
+
+@dataclass(frozen=True)
+class Application:
+    """The sample's Deployment, with Python as its program."""
+
+    cluster: Cluster
+
+    def deploy(self, **security: int) -> None:
+        name = self.cluster.name
+        text = (PROJECT / "manifests/samples/sqlite.yaml").read_text().replace("notes", name)
+        deployment = next(obj for obj in yaml.safe_load_all(text) if obj["kind"] == "Deployment")
+        pod = deployment["spec"]["template"]["spec"]
+        pod["securityContext"] |= security
+        pod["containers"][0] |= {
+            "image": self.cluster.status()["effective"]["image"],
+            "command": ["python", "-c", SERVE],
+        }
+        self.cluster.kubectl.apply(deployment, namespace=self.cluster.namespace)
+
+    def sql(self, statement: str) -> Any:
+        kubectl, namespace = self.cluster.kubectl, self.cluster.namespace
+
+        def running() -> str | None:
+            pods = kubectl.list("pod", namespace, f"app={self.cluster.name}")
+            ready = (p for p in pods if holds(p, "Ready") and "deletionTimestamp" not in p["metadata"])
+            return next((str(p["metadata"]["name"]) for p in ready), None)
+
+        pod = wait("the application's Pod", running, timeout=120, show=self.cluster.describe)
+        return json.loads(kubectl.run("exec", pod, "-n", namespace, "--", "python", "-c", QUERY, statement))
+
+
+def create(kubectl: Kubectl, namespace: str, store: Object, **spec: object) -> tuple[Cluster, Application]:
+    whole = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": {"stores": [store]}, **spec}
+    kubectl.apply(resource("DatabaseCluster", "notes", whole), namespace=namespace)
+    cluster = Cluster(kubectl, namespace, "notes")
+    cluster.wait_ready(timeout=TIMEOUT)
+    return cluster, Application(cluster)
+
+
+def run(cluster: Cluster, kind: str, name: str, spec: Object) -> Object:
+    return one_shot(cluster.kubectl, resource(kind, name, spec), cluster.namespace, timeout=TIMEOUT)
+
+
+def matriarch(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "matriarch.cli.main", *arguments, "-n", cluster.namespace]
+    environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+
+
+@pytest.fixture
+def bucket(ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str) -> Object:
+    server = ground.s3()
+    server.make_bucket(BUCKET)
+    keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
+    kubectl.apply(secret, namespace=namespace)
+    return s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])

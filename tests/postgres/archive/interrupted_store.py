@@ -1,0 +1,34 @@
+"""A store that interrupts its caller."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from matriarch.repository.stores.base import Store
+
+
+class Killed(Exception):  # noqa: N818 - reads as what happened
+    """The process, at this call."""
+
+
+class Mortal:
+    """A store whose `calls`-th change is the last: it is made, and nobody hears of it."""
+
+    def __init__(self, store: Store, calls: int) -> None:
+        self._store, self._left = store, calls
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._store, name)
+
+    def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
+        self._store.put(key, data, if_absent=if_absent)
+        self._count()
+
+    def delete(self, key: str) -> None:
+        self._store.delete(key)
+        self._count()
+
+    def _count(self) -> None:
+        self._left -= 1
+        if self._left == 0:
+            raise Killed

@@ -1,0 +1,57 @@
+"""Members whose replay is behind."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from matriarch.agent.clock import SECOND
+from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.state import PrimaryState
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.postgres.conninfo import STREAM_ROLE
+from tests.unit.support.agent_fakes import FakeInstance, FakeServer
+from tests.unit.support.herd import QUORUM, A, B, C, Herd
+
+END = 8 << 30
+
+
+def herd_of(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> Herd:
+    """`b` and `c`: bytes that these have to replay; `more`: bytes that B alone received. Their holder is gone."""
+    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
+    herd.b.server.replayed, herd.c.server.replayed = END + more - b, END - c  # type: ignore[attr-defined]
+    herd.now += 10 * SECOND
+    return herd
+
+
+def sender(replayed: int, sent: int = END) -> WalSender:
+    return WalSender(1, STREAM_ROLE, str(B), "10.0.0.2", "streaming", sent, sent, replayed, None, datetime.now(UTC))
+
+
+def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
+    """`looks`: what each look at pg_stat_replication finds; the last one stays."""
+    left = list(looks)
+
+    async def replication() -> list[WalSender]:
+        return [left.pop(0) if len(left) > 1 else left[0]]
+
+    async def look() -> Any:
+        return SimpleNamespace(flushed_lsn=END)
+
+    return FakeInstance(
+        lease=lease,
+        me=A,
+        is_holder=True,
+        server_role="primary",
+        poll_postgres=look,
+        env=SimpleNamespace(instance="orders-1"),
+        server=FakeServer(replication=replication),
+        primary=PrimaryState(switchover={}),
+        wake_loop=lambda: None,
+        is_frozen=frozen.__contains__,
+    )

@@ -1,0 +1,220 @@
+"""A primary with fake collaborators, for changes of the replication mode."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import replace
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+from matriarch.agent.clock import boottime
+from matriarch.agent.config import ClusterConfig
+from matriarch.agent.election.leases import Leases
+from matriarch.agent.heartbeat.failure_detector import FailureDetector
+from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView
+from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.facts import WalSender
+from matriarch.agent.primary.leadership import Leadership
+from matriarch.agent.state import GateState
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.decide.ha import lease_codec
+from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.member import Member
+from matriarch.kube.errors import Conflict
+from matriarch.postgres.conninfo import STREAM_ROLE
+from matriarch.postgres.timeline import WalPosition
+from tests.unit.support.agent_fakes import FakeServer
+
+A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
+NAMES = (A.instance, B.instance, C.instance)
+START = datetime(2026, 1, 1, tzinfo=UTC)
+QUORUM = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
+ALONE = replace(QUORUM, mode="alone", voters=(), k=0)
+
+
+class Api:
+    """One Lease. `fail`: what becomes of the next writes, one word each: lost, late, unanswered, or cut: late, and
+    nothing answers any more."""
+
+    def __init__(self, state: LeaseState) -> None:
+        self.version = 10
+        self.fail: list[str] = []
+        self.late: list[dict[str, Any]] = []
+        self.down = False
+        self.history: list[LeaseState] = []
+        self._store(lease_codec.to_manifest(
+            state, cluster="orders", namespace="prod", renew_time="t0", labels={}, resource_version=""
+        ))  # fmt: skip
+
+    def _store(self, obj: dict[str, Any]) -> None:
+        self.version += 1
+        self.object = {**obj, "metadata": {**obj["metadata"], "resourceVersion": str(self.version)}}
+        self.history.append(self.state)
+
+    @property
+    def is_unavailable(self) -> bool:
+        return self.down
+
+    @property
+    def state(self) -> LeaseState:
+        return lease_codec.from_manifest(self.object).state
+
+    async def get(self, *_: object, **__: object) -> dict[str, Any]:
+        if self.down:
+            raise Unavailable("no API server")
+        return self.object
+
+    async def replace(self, obj: dict[str, Any], **_: object) -> dict[str, Any]:
+        if self.down:
+            raise Unavailable("no API server")
+        fate = self.fail.pop(0) if self.fail else ""
+        if fate in ("late", "cut"):
+            self.late.append(obj)
+        self.down = fate == "cut"
+        if fate in ("late", "lost", "cut"):
+            raise Unavailable(fate)
+        self.land(obj)
+        if fate == "unanswered":
+            raise Unavailable(fate)
+        return self.object
+
+    def land(self, obj: dict[str, Any]) -> None:
+        if obj["metadata"].get("resourceVersion") != self.object["metadata"]["resourceVersion"]:
+            raise Conflict("changed", status=409, reason="Conflict")
+        self._store(obj)
+
+
+class Beats:
+    """The heartbeat process's rules, without sockets: nobody answers, so only renewals keep the fence away."""
+
+    def __init__(self) -> None:
+        self.pulse = FailureDetector(b"12345678", boottime())
+        self.last: HeartbeatState | None = None
+
+    async def send(self, state: HeartbeatState) -> None:
+        self.last = state
+        self.pulse.apply(state, boottime())
+
+    @property
+    def view(self) -> HeartbeatView:
+        return self.pulse.view(self.last.sequence if self.last else 0)
+
+    async def in_force(self, sequence: int, within: float) -> bool:
+        return self.last is not None and self.last.sequence >= sequence
+
+    async def next_view(self, timeout: float) -> None:
+        await asyncio.sleep(0.01)
+
+
+class Postgres(FakeServer):
+    """Remembers what it was told; `fail`: the call that does not answer."""
+
+    def __init__(self) -> None:
+        self.names: list[str] = []
+        self.fail = ""
+
+    async def set_standby_names(self, value: str, **_: object) -> None:
+        self._maybe("set_standby_names")
+        self.names.append(value)
+
+    async def probe_sync_rep(self, **_: object) -> bool:
+        self._maybe("probe_sync_rep")
+        return True
+
+    async def barrier(self, *_: object, **__: object) -> None:
+        self._maybe("barrier")
+
+    def _maybe(self, call: str) -> None:
+        if call == self.fail:
+            raise Unavailable(call)
+
+
+class Guardian:
+    armed = False
+
+    async def arm(self) -> None:
+        self.armed = True
+
+    async def disarm(self) -> None:
+        self.armed = False
+
+
+class Stage:
+    """A holder that leads in `state` and should come to what `asynchronous` says."""
+
+    def __init__(self, state: LeaseState, *, asynchronous: bool, instances: int = 3) -> None:
+        self.api, self.beats, self.postgres, self.guardian = Api(state), Beats(), Postgres(), Guardian()
+        names = NAMES[:instances]
+        config = ClusterConfig(
+            1, names, 0 if asynchronous or instances == 1 else 1, required=not asynchronous, asynchronous=asynchronous
+        )
+        leases = Leases(self.api, "orders", "prod", {}, keep=lambda _: None)  # type: ignore[arg-type]  # stand-ins
+        self.instance = Instance(
+            SimpleNamespace(instance="orders-1", cluster="orders", namespace="prod"),  # type: ignore[arg-type]
+            SimpleNamespace(),  # type: ignore[arg-type]
+            self.api,  # type: ignore[arg-type]
+            leases,
+            self.guardian,  # type: ignore[arg-type]
+            self.beats,  # type: ignore[arg-type]
+            self.postgres,  # type: ignore[arg-type]
+            SimpleNamespace(),  # type: ignore[arg-type]
+            SimpleNamespace(),  # type: ignore[arg-type]
+            config=config,
+            me=A,
+            server_role="primary",
+            gate=GateState(state="open"),
+        )
+        self.instance.postgres.status = SimpleNamespace(flushed_lsn=100, position=WalPosition(1, 100))  # type: ignore[assignment]
+
+    async def begin(self) -> None:
+        leases = self.instance.leases
+        await leases.read()
+        await leases.renew(no_voters=False)
+        self.leadership = Leadership(self.instance, 1)
+        self.leadership.voters.consumers = None
+        lease = self.instance.lease
+        assert lease is not None
+        if lease.mode != "alone":
+            await self.instance.arm()
+
+    def senders(self) -> list[WalSender]:
+        return [
+            WalSender(n, STREAM_ROLE, str(m), "10.0.0.1", "streaming", 100, 100, 100, None, START)
+            for n, m in enumerate((B, C))
+            if self.instance.config is not None and m.instance in self.instance.config.instances
+        ]
+
+    async def tick(self) -> None:
+        self.leadership.voters._quorum_retry_at = 0
+        with contextlib.suppress(MatriarchError):
+            await self.leadership.voters.reconcile(self.senders())
+        self.check()
+
+    def check(self) -> None:
+        """Whatever the Lease says, or may say when a late write lands, keeps to the fence that it stands for."""
+        for state in (self.api.state, *(lease_codec.from_manifest(o).state for o in self.live())):
+            sent = self.beats.last
+            if state.mode == "alone" or state.epoch != 5:
+                continue
+            assert self.guardian.armed, f"a Lease of {state.mode} while nothing ends the holder"
+            assert sent is not None
+            assert sent.fence
+            assert sent.by_lease or state.mode != "async", "a Lease of async while the fence counts by something else"
+
+    def live(self) -> list[dict[str, Any]]:
+        """Late writes that can still land."""
+        now = self.api.object["metadata"]["resourceVersion"]
+        return [o for o in self.api.late if o["metadata"].get("resourceVersion") == now]
+
+    async def until(self, mode: str, ticks: int = 60) -> None:
+        for _ in range(ticks):
+            if self.api.state.mode == mode and self.instance.lease == self.api.state and self.settled():
+                return
+            await self.tick()
+            await asyncio.sleep(0.02)
+        raise AssertionError(f"still {self.api.state.mode}")
+
+    def settled(self) -> bool:
+        return self.instance.fencing.guard_override is None
