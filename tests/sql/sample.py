@@ -18,7 +18,7 @@ class Sample:
     superuser: str = ""
     mistake: str = ""
     proxies: bool = False
-    refusals: tuple[tuple[str, str], ...] = ()  # a path, and the reason with which it must stop
+    refusals: tuple[tuple[str, str], ...] = ()  # PATH or PATH-ROUTE, and the reason with which it must stop
 
     def configure(self, server: SqlServer) -> None:
         if self.server:
@@ -37,7 +37,7 @@ def read_sample(file: Path) -> Sample:
     return Sample(
         file.stem,
         proxies="-- Also behind the proxies." in header,
-        refusals=tuple(re.findall(r"-- Refused by (\w+) with (\w+)", header)),
+        refusals=tuple(re.findall(r"-- Refused by (\S+) with (\w+)", header)),
         **dict(zip(parts[::2], parts[1::2], strict=True)),
     )
 

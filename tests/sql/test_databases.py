@@ -19,9 +19,10 @@ def cases():
 
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(("sample", "path", "route"), list(cases()))
-def test_path(sample, path, source, target, tmp_path):
+def test_path(sample, path, route, source, target, tmp_path):
     sample.create(source)
-    if reason := dict(sample.refusals).get(path):
+    refusals = dict(sample.refusals)
+    if reason := refusals.get(path) or refusals.get(f"{path}-{route}"):
         before = source.contents()
         with pytest.raises(CommandError, match=reason):
             PATHS[path](sample, source, target, tmp_path)

@@ -18,7 +18,7 @@ from matriarch.online_import.check_servers import read_replication_facts, replic
 from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options
 from matriarch.online_import.replication import OWNER_CANNOT_APPLY, link_name
 from matriarch.online_import.roles import read_roles, renamed_roles
-from matriarch.online_import.settings import check_server_settings
+from matriarch.online_import.settings import check_sender_settings, check_server_settings
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State
 from matriarch.postgres.config.preload import AT_START
@@ -52,6 +52,7 @@ async def check(source: Side, target: Side, options: Options, state: State | Non
         findings += await _check_extensions(source, target)
         findings += await _check_locale(source, target)
         findings += await check_server_settings(source, target)
+        findings += await check_sender_settings(source, target, options)
         findings += await check_contents(source, tables, offline=options.offline)
         findings += await check_replication(source, target, options, state)
     return CheckReport(

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import read_tables
 from matriarch.online_import.replication import drop_publication, link_name
+from matriarch.online_import.settings import restore_login_defaults
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State, write_state
 from matriarch.sql.replication import drop_subscription
@@ -22,6 +23,7 @@ async def clean_up(sides: Sequence[Side], state: State, timeout: float) -> None:
         await drop_subscription(side.session, link_name(state, "source" if side.name == "target" else "target"))
     for side in sides:
         await drop_publication(side, state)
+        await restore_login_defaults(side, state)
     for side in sides:
         if side.name == state.live:
             await guard.reopen(side, read_only=side.name == "source" and state.source_read_only)

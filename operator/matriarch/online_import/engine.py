@@ -354,7 +354,7 @@ async def _reason_to_copy_again(run: ImportRun) -> str | None:
     link = ReplicationLink(run, "source")
     if not await slot_usage(run.source, link.name) or not await link.subscription_oid():
         return "The import's slot or subscription is lost."
-    await link.alter("ENABLE")
+    await link.enable()
     # A promoted replica may lack changes that the slot has passed. Only a comparison of the rows shows that.
     trusted = run.state.timeline == await timeline(run.target)
     if differences := (await (compare_schemas if trusted else verify)(run)).differences:

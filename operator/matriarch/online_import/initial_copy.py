@@ -25,10 +25,7 @@ from matriarch.online_import.replication import ReplicationLink, create_slot, sl
 from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
-from matriarch.sql.application import (
-    adopt_sql,
-    application_settings,
-)
+from matriarch.sql.application import adopt_sql, application_settings
 from matriarch.sql.copy import copy_rows
 from matriarch.sql.replication import drop_subscription
 from matriarch.sql.server import Session
@@ -108,7 +105,7 @@ async def complete_copy(run: ImportRun) -> None:
     if not state.offline:
         if not await link.subscription_oid():
             await link.subscribe()
-        await link.alter("ENABLE")
+        await link.enable()
 
 
 async def _set_replica_identities(run: ImportRun, tables: Sequence[ImportedTable]) -> None:
@@ -185,7 +182,7 @@ async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequen
     run.state.sync_slots = f"pg_{oid}_sync_%_{run.target.identity.partition('/')[0]}"
     await run.save()
     await link.publish(tables)
-    await link.alter("ENABLE")
+    await link.enable()
     await link.alter("REFRESH PUBLICATION WITH (copy_data = true)")
     waiting = "SELECT count(*) FROM pg_subscription_rel WHERE srsubid = $1 AND srsubstate <> 'r'"
     working = "SELECT pid FROM pg_stat_subscription WHERE subid = $1 AND relid IS NOT NULL"

@@ -13,6 +13,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.online_import.catalog import relations
 from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
+from matriarch.online_import.settings import set_apply_defaults
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.conninfo import render_conninfo
@@ -46,7 +47,7 @@ class ReplicationLink:
         self.publisher, self.subscriber = (run.source, run.target) if forward else (run.target, run.source)
         self.name = link_name(run.state, publisher)
         self._conninfo = run.options.source_conninfo if forward else run.options.target_conninfo
-        self._state, self._timeout, self._tracker = run.state, run.options.timeout, run.tracker
+        self._run, self._timeout, self._tracker = run, run.options.timeout, run.tracker
 
     async def published(self) -> set[str]:
         query = "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1"
@@ -98,6 +99,10 @@ class ReplicationLink:
 
     async def alter(self, action: str) -> None:
         await self.subscriber.session.execute(f"ALTER SUBSCRIPTION {quote(self.name)} {action}")
+
+    async def enable(self) -> None:
+        await set_apply_defaults(self._run, self.subscriber)
+        await self.alter("ENABLE")
 
     async def skip_to_present(self) -> None:
         """Keep the imported changes from being sent back. Since PostgreSQL 16, `origin = none` does that."""
@@ -155,7 +160,7 @@ class ReplicationLink:
 
     async def drop(self) -> None:
         await replication.drop_subscription(self.subscriber.session, self.name)
-        await drop_publication(self.publisher, self._state)
+        await drop_publication(self.publisher, self._run.state)
 
 
 def conninfo_of(server: Server) -> str:

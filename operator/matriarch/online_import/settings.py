@@ -1,22 +1,28 @@
-"""Compare the servers' own settings that change the results of the application's statements."""
+"""Handle the settings that change the results of the application's statements, or the rows that are replicated."""
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
-from matriarch.online_import.model import Finding
+import asyncpg
+
+from matriarch.online_import.model import Finding, Options
 from matriarch.online_import.side import Side
+from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.role_settings import assignment
+from matriarch.postgres.session_settings import TEXT_INPUT
 from matriarch.postgres.sql import quote
-from matriarch.sql.application import (
-    login_defaults,
-)
+from matriarch.sql.application import application_settings, login_defaults
+from matriarch.sql.roles import StoredSetting, read_stored_settings
 
 _COMPARED = (
     "TimeZone", "DateStyle", "IntervalStyle", "search_path", "default_text_search_config", "bytea_output",
     "default_transaction_isolation", "standard_conforming_strings",
 )  # fmt: skip
 _UTC = re.compile(r"^(Etc/)?(UTC|GMT)$")
+# The values with which a WAL sender writes text that every subscriber reads back exactly.
+_EXACT_OUTPUT = {"DateStyle": "ISO", "IntervalStyle": "postgres|iso", "extra_float_digits": "[123]"}
 
 
 async def check_server_settings(source: Side, target: Side) -> list[Finding]:
@@ -33,3 +39,47 @@ async def check_server_settings(source: Side, target: Side) -> list[Finding]:
         for name, value, is_server_wide in await login_defaults(source.session, _COMPARED)
         if is_server_wide and _UTC.sub("UTC", value) != _UTC.sub("UTC", on_target[name])
     ]
+
+
+async def check_sender_settings(source: Side, target: Side, options: Options) -> list[Finding]:
+    """A WAL sender gets its formats only in the login's `options`. Behind a proxy that drops them, defaults apply."""
+    found = []
+    for side, peer, flag in (
+        (source, options.source_conninfo, "--from-peer"),
+        (target, options.target_conninfo, "--to-peer"),
+    ):
+        if options.offline or peer or not side.session.dropped or (side is target and not options.rollback):
+            continue
+        # The target will also have the settings of the source's database.
+        defaults = [row for each in (source, side) for row in await login_defaults(each.session, [*_EXACT_OUTPUT])]
+        if inexact := sorted({name for name, value, _ in defaults if not re.match(_EXACT_OUTPUT[name], value)}):
+            message = f"The {side.name}'s proxy drops settings, so {', '.join(inexact)} could change replicated values."
+            found.append(Finding("obstacle", "ProxySettings", message, f"Give the server's direct URL with {flag}."))
+    return found
+
+
+async def set_apply_defaults(run: ImportRun, side: Side) -> None:
+    """Make the apply worker of a closed side read values exactly, and check them in the application's time zone.
+
+    A subscription has no settings for its worker, which uses the defaults of the login that owns it.
+    """
+    application = (await application_settings(side.session)).for_rows()
+    desired = {name: TEXT_INPUT[name] for name in ("xmloption", "array_nulls")}
+    desired |= {name: value for name, value in application.items() if name == "TimeZone"}
+    stored = await read_stored_settings(side.session, [side.database])
+    for name, value, _ in await login_defaults(side.session, [*desired]):
+        if value != desired[name]:
+            setting = StoredSetting(side.login, side.database, name, desired[name])
+            own = (each.value for each in stored if (each.role, each.name) == (side.login, name))
+            run.state.copied.setdefault(f"{side.name} defaults", []).append([side.login, name, next(own, "")])
+            await run.save()
+            await side.session.execute(setting.set_sql())
+
+
+async def restore_login_defaults(side: Side, state: State) -> None:
+    """Undo `set_apply_defaults`. Call it before the side opens, because the application may use the same login."""
+    for role, name, value in reversed(state.copied.get(f"{side.name} defaults", [])):
+        setting = StoredSetting(role, side.database, name, value)
+        with suppress(asyncpg.UndefinedObjectError):  # The role has been dropped.
+            await side.session.execute(setting.set_sql() if value else f"ALTER {setting.subject} RESET {quote(name)}")
+    state.copied.pop(f"{side.name} defaults", None)

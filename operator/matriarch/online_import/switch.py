@@ -18,6 +18,7 @@ from matriarch.online_import.catalog import IMPORTED_RELATION, read_tables, rela
 from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
 from matriarch.online_import.replication import ReplicationLink, create_slot
 from matriarch.online_import.roles import copy_roles
+from matriarch.online_import.settings import restore_login_defaults
 from matriarch.online_import.side import DRIVER_ERRORS, Side
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.online_import.verify import compare_schemas, require_equal, verify
@@ -180,6 +181,7 @@ async def _commit(run: ImportRun) -> None:
 
 
 async def _open_live_side(run: ImportRun) -> None:
+    await restore_login_defaults(run.live, run.state)
     await guard.reopen(run.live, read_only=run.state.live == "source" and run.state.source_read_only)
     if run.router:
         await run.router.switch(run.state.live)
@@ -193,4 +195,4 @@ async def _settle_replication(run: ImportRun) -> None:
         return
     await forward.drop()  # first, so that no change can travel in a circle
     if await back.subscription_oid():
-        await back.alter("ENABLE")
+        await back.enable()

@@ -1,5 +1,6 @@
 -- The database changes how values are written and read, and a constraint holds only in its time zone.
 -- Also behind the proxies.
+-- Refused by import-no_options with ImportObstacles: the WAL sender would round the floats.
 -- [superuser]
 ALTER DATABASE shop SET timezone = 'Asia/Tokyo';
 ALTER DATABASE shop SET DateStyle = 'SQL, DMY';
