@@ -5,8 +5,8 @@ from __future__ import annotations
 from matriarch.postgres.sql import literal, quote
 
 # These parameters take lists. Each item is quoted separately, because otherwise `a, b` would become one name.
-_LISTS = {"local_preload_libraries", "search_path", "session_preload_libraries", "shared_preload_libraries",
-          "temp_tablespaces", "unix_socket_directories"}  # fmt: skip
+LISTS = ("local_preload_libraries", "search_path", "session_preload_libraries", "shared_preload_libraries",
+         "temp_tablespaces", "unix_socket_directories")  # fmt: skip
 
 
 def assignment(item: str) -> str:
@@ -16,7 +16,7 @@ def assignment(item: str) -> str:
 
 
 def setting_value(name: str, value: str) -> str:
-    if name.lower() not in _LISTS:
+    if name.lower() not in LISTS:
         return literal(value)
     return ", ".join(literal(part) for part in split_list(value)) or literal("")
 

@@ -1,4 +1,3 @@
-# ruff: noqa: S608 - every value is quoted
 """Render the SQL for a short-lived login that stands in for the application's. A superuser runs it. Pure.
 
 Such a login can have an attribute or a setting that the application's own sessions must not get.
@@ -9,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from datetime import datetime
 
+from matriarch.postgres.role_settings import LISTS
 from matriarch.postgres.scram import verifier
 from matriarch.postgres.sql import literal, quote
 
@@ -17,16 +17,30 @@ CLEANUP_LOGIN = "matriarch_as_cleanup"
 TOOL_LOGIN = "migration_by_matriarch"
 """Runs a Migration's command. It needs a password, which pg_hba.conf rejects for the prefix `matriarch_`."""
 
+# Each item of a list is quoted separately, as in role_settings.py. A login also skips a value that has become invalid.
+_COPY_SETTINGS = """DECLARE statement text; BEGIN
+    FOR statement IN
+        SELECT format('ALTER ROLE %I %s SET %s TO %s', {to}, 'IN DATABASE ' || quote_ident(datname),
+                      replace(quote_ident(name), '.', '"."'), coalesce(items, quote_literal(value)))
+        FROM pg_db_role_setting JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
+             unnest(setconfig) entry, split_part(entry, '=', 1) name, substr(entry, length(name) + 2) value,
+             LATERAL (SELECT string_agg(quote_literal(coalesce(replace(item[1], '""', '"'), lower(item[2]))), ', ')
+                      FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^", ]+)', 'g') item
+                      WHERE name IN ({lists})) list (items)
+        WHERE rolname = {source}
+    LOOP
+        BEGIN EXECUTE statement; EXCEPTION WHEN invalid_parameter_value OR undefined_object OR invalid_name THEN END;
+    END LOOP;
+END"""
+
 
 def create_login(name: str, options: str, *, member_of: str, settings_of: str) -> str:
     """Return statements that create the login. They replace one that an interrupted run has left."""
-    # The settings are copied as stored. Quoting them again for ALTER ROLE would change lists such as search_path.
+    copy = _COPY_SETTINGS.format(to=literal(name), source=literal(settings_of), lists=", ".join(map(literal, LISTS)))
     return f"""
         {drop_login(name, objects_to=member_of)};
         CREATE ROLE {quote(name)} LOGIN {options} IN ROLE {quote(member_of)};
-        INSERT INTO pg_catalog.pg_db_role_setting (setdatabase, setrole, setconfig)
-        SELECT setdatabase, pg_catalog.to_regrole({literal(quote(name))}), setconfig FROM pg_catalog.pg_db_role_setting
-        WHERE setrole = pg_catalog.to_regrole({literal(quote(settings_of))})
+        DO {literal(copy)}
     """
 
 

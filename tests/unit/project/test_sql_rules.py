@@ -20,4 +20,4 @@ def test_only_the_sql_layer_and_the_failover_loop_connect():
 def test_every_catalog_write_is_listed():
     listed = re.findall(r"`(\S+/\S+)`", (PROJECT / "docs/decisions/catalog-writes.md").read_text())
     write = r"(UPDATE|INSERT INTO|DELETE FROM)\s+(ONLY )?pg_(?!temp|dist_)|(ALTER|CREATE) FUNCTION pg_catalog\."
-    assert files_with(write) <= set(listed)
+    assert files_with(write) == set(listed)
