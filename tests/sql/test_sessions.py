@@ -1,10 +1,13 @@
 """Session settings behind proxies, and servers that limit what a session can do."""
 
 import contextlib
+import re
 import sqlite3
 
 import pytest
 
+from dev.host import PROJECT
+from matriarch.postgres.temporary_login import create_login
 from tests.sql.command import matriarch
 from tests.sql.proxy import FORWARDED
 
@@ -33,3 +36,46 @@ def test_a_move_outlasts_the_transaction_timeout(target, tmp_path):
         file.executescript("CREATE TABLE t (id integer PRIMARY KEY); INSERT INTO t VALUES (1)")
     matriarch("move", "--from", f"file:{tmp_path}/app.db", "--to", target.url())
     assert target.sql("TABLE t") == ["1"]
+
+
+@pytest.mark.parametrize("path", ["''", """'$user', 'a, "b', 'It''s', public"""])
+def test_a_temporary_login_has_the_settings_of_the_application(source, path):
+    source.create_database()
+    source.sql(f"ALTER ROLE app SET search_path = {path}; ALTER ROLE app IN DATABASE shop SET DateStyle = SQL, DMY")
+    source.sql(rf"ALTER ROLE app SET app.{'x' * 63} = 'a=''b\, c'", "postgres")
+    source.sql(create_login("other", "", member_of="app", settings_of="app"), "postgres")
+    stored = "SELECT setdatabase, unnest(setconfig) FROM pg_db_role_setting WHERE setrole = user::regrole ORDER BY 2"
+    assert source.sql(stored, "other") == source.sql(stored)
+
+
+@pytest.mark.parametrize("form", ["plain", "directory"])
+def test_a_writers_older_calls_of_setval_restore_on_any_server(source, target, tmp_path, form):
+    source.create_database()
+    source.sql("""
+        CREATE SEQUENCE s; CREATE VIEW v AS SELECT setval('s', 5), 'matriarch_builtin_setval' AS label;
+        CREATE TABLE t (id bigint DEFAULT setval('s', 6)); CREATE RULE r AS ON DELETE TO t DO SELECT setval('s', 7)
+    """)
+    before = source.contents()["definitions"]
+    script = (PROJECT / "operator/matriarch/topology/pglogical/sql/sequences.sql").read_text()
+    source.sql(re.search(r"DO \$\$.*?\$\$", script, re.DOTALL)[0], "postgres")
+    assert source.contents()["definitions"] != before
+    matriarch("backup", "--url", source.url("postgres"), "--store", tmp_path, "--format", form)
+    matriarch("restore", "--store", tmp_path, "--to", target.url("postgres", "postgres"))
+    assert target.contents()["definitions"] == before
+    for arguments in ("(regclass, bigint)", "(regclass, bigint, boolean)"):  # The manual's way to remove the wrapper
+        rename = f"ALTER FUNCTION matriarch_builtin_setval{arguments} RENAME TO setval"
+        source.sql(f"DROP FUNCTION pg_catalog.setval{arguments}; {rename}", "postgres")
+    assert source.contents()["definitions"] == before
+
+
+def test_a_rollback_keeps_null_elements_and_the_settings_of_the_login(source, target):
+    for server in (source, target):
+        server.create_database()
+    source.sql("CREATE TABLE t (tags text[] PRIMARY KEY)")
+    source.sql("ALTER ROLE postgres IN DATABASE shop SET array_nulls = off", "postgres")
+    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes")
+    matriarch("import", "start", *sides)
+    matriarch("import", "cutover", *sides)
+    target.sql("INSERT INTO t VALUES (ARRAY[NULL])")
+    matriarch("import", "rollback", *sides)
+    assert source.sql("SELECT tags[1] IS NULL FROM t; SHOW array_nulls", "postgres") == ["t", "off"]

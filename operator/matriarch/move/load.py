@@ -25,11 +25,7 @@ from matriarch.move.source import Source
 from matriarch.move.values import LargeValue
 from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
-from matriarch.sql.application import (
-    adopt_sql,
-    application_settings,
-    with_function_paths,
-)
+from matriarch.sql.application import adopt_sql, application_settings, with_function_paths
 from matriarch.sql.catalog import Table
 from matriarch.sql.keys import FROM_OR_TO, read_foreign_keys
 from matriarch.sql.sequences import advance

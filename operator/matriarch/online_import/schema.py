@@ -11,7 +11,6 @@ from typing import Literal
 import asyncpg
 
 from matriarch.backup.postgresql.databases import format_names
-from matriarch.backup.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
 from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
@@ -23,10 +22,7 @@ from matriarch.online_import.side import WORKER, Side
 from matriarch.online_import.state import ImportRun
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
-from matriarch.sql.application import (
-    adopt_sql,
-    application_settings,
-)
+from matriarch.sql.application import adopt_sql, application_settings
 from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants, revoke_grants
 from matriarch.sql.server import DUMP_SETTINGS, Session
 
@@ -35,7 +31,6 @@ Kind = Literal["index", "identity", "other"]
 ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""}, local=True)
 
 _NAME = r'"(?:[^"]|"")+"'
-_COMMENTS = re.compile(r"(?:\s|--[^\n]*\n)*")
 _SKIPPED = re.compile(
     rf"""\\|SET\ (?!SESSION\ AUTHORIZATION|default_table_access_method)|SELECT\ pg_catalog\.set_config
     | COMMENT\ ON\ EXTENSION\  | ALTER\ EVENT\ TRIGGER\ {_NAME}\ OWNER
@@ -80,8 +75,7 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str]) -> list[Definitio
 
     found = []
     for statement in Statements([dump]):
-        text = without_attribute_version(statement.text) if COLUMN_OPTIONS.match(statement.outline) else statement.text
-        sql = _COMMENTS.sub("", text.decode(), count=1)
+        sql = statement.portable().sql.decode()
         if not sql or _SKIPPED.match(sql):
             continue
         if _NAMES_ROLES.match(statement.outline):
@@ -93,7 +87,7 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str]) -> list[Definitio
 
 
 async def dump_section(run: ImportRun, section: str, snapshot: str) -> list[Definition]:
-    source, stop, output = run.source, StopFlag(), bytearray()
+    source, stop = run.source, StopFlag()
     server = replace(source.server, parameters={"role": "none", **DUMP_SETTINGS})
     conninfo, environment = server.libpq(source.database, name=WORKER)
     arguments = [
@@ -102,21 +96,14 @@ async def dump_section(run: ImportRun, section: str, snapshot: str) -> list[Defi
         "--no-tablespaces", "--no-password", f"--lock-wait-timeout={int(1000 * run.options.timeout)}",
         f"--dbname={conninfo}",
     ]  # fmt: skip
-
-    def dump() -> None:
-        process = Subprocess(arguments, environment, stdout=True, major=run.target.major)
-        try:
-            process.copy_out(output.extend, stop.check)
-            if process.wait(stop):
-                raise Refused(f"Cannot read the source's schema: {process.complaint}", reason=FAILED)
-        finally:
-            process.kill()
-
+    process = Subprocess(arguments, environment, stdout=True, major=run.target.major)
     try:
-        await asyncio.to_thread(dump)
+        code, output = await asyncio.to_thread(process.output, stop, may_be_silent=False)
     finally:
         stop.set()
-    return definitions(bytes(output), run.state.renamed_roles)
+    if code:
+        raise Refused(f"Cannot read the source's schema: {process.complaint}", reason=FAILED)
+    return definitions(output, run.state.renamed_roles)
 
 
 async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after_rows: Iterable[Definition]) -> None:

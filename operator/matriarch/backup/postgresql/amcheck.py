@@ -20,14 +20,8 @@ async def amcheck(options: Sequence[str], environment: Mapping[str, str], what: 
     Raises Unavailable if it is killed, which is no evidence of a fault.
     """
     child = Subprocess(["pg_amcheck", "--no-password", "--jobs=2", *options], environment, stdout=True)
-    output = bytearray()
-
-    def work() -> int:
-        child.copy_out(lambda text: output.extend(text[: _SAID - len(output)]), stop.check, may_be_silent=True)
-        return child.wait(stop)
-
     try:
-        code = await asyncio.to_thread(work)
+        code, output = await asyncio.to_thread(child.output, stop, limit=_SAID)
     finally:
         await asyncio.to_thread(child.kill)
     if code < 0:

@@ -17,6 +17,7 @@ import select
 import shutil
 import signal
 import subprocess
+import sys
 import termios
 import threading
 import time
@@ -107,6 +108,15 @@ class Subprocess:
             if count == 0:
                 return
             write(view[:count])
+
+    def output(self, stop: StopFlag, *, limit: int = sys.maxsize, may_be_silent: bool = True) -> tuple[int, bytes]:
+        """Run the tool to its end. Return its exit code and up to `limit` bytes of stdout. Any error kills it."""
+        kept = bytearray()
+        try:
+            self.copy_out(lambda text: kept.extend(text[: limit - len(kept)]), stop.check, may_be_silent=may_be_silent)
+            return self.wait(stop), bytes(kept)
+        finally:
+            self.kill()
 
     def feed(self, data: bytes | memoryview, stop: StopFlag) -> bool:
         """Write all of `data` to stdin. Return False if the tool has stopped reading, which means that it failed."""

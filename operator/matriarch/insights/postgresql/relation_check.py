@@ -22,6 +22,7 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.insights.postgresql.owner_query import fetch_as_owner
 from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA
+from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.sql.sessions import Connection
 
 _MAX_DAMAGED = 20  # relations, after which the check stops
@@ -30,15 +31,14 @@ _TRANSACTION_SECONDS = 1.0  # small relations share a transaction for this long
 _DAMAGE_CLASSES = ("XX", "58")  # SQLSTATE: corruption or an internal error; a missing or unreadable file
 
 # The second statement keeps a table's owner from putting a view, and so their own code, in the table's place.
-_SETTINGS = """
+_SETTINGS = f"""
     SET LOCAL search_path = pg_catalog, pg_temp;
-    SELECT set_config('restrict_nonsystem_relation_kind', 'view, foreign-table', true)
-    WHERE current_setting('restrict_nonsystem_relation_kind', true) IS NOT NULL;
+    {set_sql({RESTRICTED_KINDS: "view, foreign-table"}, local=True)}
     SET LOCAL row_security = off; SET LOCAL jit = off; SET LOCAL max_parallel_workers_per_gather = 0;
     SET LOCAL lock_timeout = '3s';
 """
-_NO_TRIGGERS = """
-    SELECT set_config('event_triggers', 'off', true) WHERE current_setting('event_triggers', true) IS NOT NULL;
+_NO_TRIGGERS = f"""
+    {set_sql({"event_triggers": "off"}, local=True)}
     SET LOCAL session_replication_role = replica;
 """
 _INSTALL = "CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog;"

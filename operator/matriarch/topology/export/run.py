@@ -29,6 +29,7 @@ from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.rows import Checksum
 from matriarch.sql.sequences import advance, read_furthest, set_positions_sql
 from matriarch.sql.server import Server, Session
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.export import rules
 from matriarch.topology.export.catalog import Catalog, read_catalog
 
@@ -56,7 +57,7 @@ async def export(sources: Sequence[Server], target: Server, tracker: ProgressTra
             stack.callback(session.terminate)  # Rolls back an open transaction.
         try:
             return await _export(sessions[:-1], sessions[-1], tracker, replace=replace)
-        except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
+        except DRIVER_ERRORS as error:
             raise _explain(error) from None
 
 

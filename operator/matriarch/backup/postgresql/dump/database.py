@@ -43,6 +43,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.pipeline import Packer
 from matriarch.sql.server import NOT_PROVIDED, Server, ServerFacts, Session, read_server_facts
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 T = TypeVar("T")
 
@@ -359,7 +360,7 @@ def translate_errors(where: str = "the server") -> Iterator[None]:
         raise Corrupt(
             f"PostgreSQL found damaged data: {safe_error_text(error)}", reason=Reason.OBJECT_CORRUPT
         ) from error
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError) as error:
+    except DRIVER_ERRORS as error:
         raise Unavailable(
             f"The server interrupted the read: {safe_error_text(error)}", reason=Reason.SOURCE_CHANGED
         ) from error

@@ -19,9 +19,7 @@ from matriarch.common.reasons import Reason
 
 MAX_BYTES = 16 << 20  # of the rows that one restore moves. Reference systems have this allowance separately.
 _MAX_STATEMENT = 64 << 20  # Bytes. Damaged text can look like one endless statement.
-_TABLE_NAME = re.compile(
-    rb'(?:\s|--[^\n]*\n)*+(?:COPY|CREATE (?:UNLOGGED |FOREIGN )?TABLE) ((?:"[^"]*"|[^\s"])+)',
-)
+_TABLE_NAME = re.compile(rb'(?:COPY|CREATE (?:UNLOGGED |FOREIGN )?TABLE) ((?:"[^"]*"|[^\s"])+)')
 _PG_DUMP_ROWS = b"\n-- Data for Name: "  # The blocks that a backup appends to pg_dump's rows have no such comment.
 _NO_ROWS = b"\\.\n"
 _POSTGIS = b"CREATE EXTENSION IF NOT EXISTS postgis "
@@ -113,7 +111,7 @@ class RowFinder:
 
 def _table_name(statement: Statement) -> bytes:
     """Return the name in COPY or CREATE TABLE, which pg_dump quotes alike. Other statements have an empty name."""
-    found = _TABLE_NAME.match(statement.text)
+    found = _TABLE_NAME.match(statement.sql)
     return found[1] if found else b""
 
 

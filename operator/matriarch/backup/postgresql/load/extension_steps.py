@@ -47,7 +47,7 @@ END $$;
 # While it is restoring, TimescaleDB does not look for referenced rows in a hypertable's chunks. Its event trigger
 # extends the key to them. The dump's own event triggers do not exist yet.
 _FOREIGN_KEY = re.compile(rb"ALTER TABLE .* ADD CONSTRAINT \S+ FOREIGN KEY ")
-_REFERENCED = re.compile(rb'(?:\s|--[^\n]*\n)*+(?:"[^"]*"|[^"])*? REFERENCES ((?:"[^"]*"|[^"(])+)\(')
+_REFERENCED = re.compile(rb'(?:"[^"]*"|[^"])*? REFERENCES ((?:"[^"]*"|[^"(])+)\(')
 _BEFORE_FOREIGN_KEY = b"""BEGIN;
 SELECT pg_catalog.set_config(s.name, (s.name = 'event_triggers')::text, true)
 FROM pg_catalog.pg_settings s, _timescaledb_catalog.hypertable
@@ -115,7 +115,7 @@ def rewrite_create(statement: Statement) -> bytes | None:
 
 def rewrite_foreign_key(statement: Statement) -> bytes | None:
     """Return the psql input that adds a foreign key in a database with TimescaleDB, or None for other statements."""
-    if not _FOREIGN_KEY.match(statement.outline) or not (referenced := _REFERENCED.match(statement.text)):
+    if not _FOREIGN_KEY.match(statement.outline) or not (referenced := _REFERENCED.match(statement.sql)):
         return None
     tag = f"$m{secrets.token_hex(16)}$".encode()  # The name is in the dump's encoding, so it stays bytes.
     return _BEFORE_FOREIGN_KEY % (tag + referenced[1] + tag) + statement.text + b"COMMIT;\n"

@@ -11,7 +11,6 @@ import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING
 
 import asyncpg
 
@@ -20,13 +19,14 @@ from matriarch.backup.postgresql.load import search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical import roles
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql
 from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
 from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.errors import Corrupt, MatriarchError, Unavailable
+from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
@@ -37,14 +37,8 @@ from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Section
 from matriarch.repository.stores.base import Store
-from matriarch.sql.application import (
-    ApplicationSettings,
-    application_settings,
-)
+from matriarch.sql.application import ApplicationSettings, application_settings
 from matriarch.sql.server import Server, Session
-
-if TYPE_CHECKING:
-    from matriarch.backup.postgresql.load.request import RestoreRequest
 
 _CONNECTION_LOST = 2  # psql's exit code
 
@@ -157,8 +151,7 @@ async def load(
     if opened.body.directory is not None:
         # Client tools before 17 write nothing that an older server rejects.
         older = session.get_server_version() < (17,) <= tool_version("pg_restore")
-        jobs = directory_objects.jobs(opened, request.task.jobs)
-        load = ParallelLoad(request.store, opened, server, jobs, tracker, stop, older=older)
+        load = ParallelLoad(request, opened, server, older=older)
         for name, known in by_name.items():
             left = await in_thread(partial(load.database, name, places[name].temporary, settings[name].for_rows()))
             await feed(known, iter([memoryview(left)]))
@@ -219,11 +212,8 @@ async def _feed(
 
     try:
         code = await asyncio.to_thread(work)
-    except (asyncio.CancelledError, MatriarchError):
-        # Kill psql before its input is closed, or it would treat the truncated stream as complete.
-        await asyncio.to_thread(child.kill)
-        raise
     finally:
+        # Kill psql before its input is closed, or it would treat the truncated stream as complete.
         await asyncio.to_thread(child.kill)
     if code < 0:
         raise Unavailable(f"psql was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)

@@ -9,24 +9,22 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
-from matriarch.backup.postgresql.dump.directory_objects import read
+from matriarch.backup.postgresql.dump.directory_objects import jobs, read
 from matriarch.backup.postgresql.dump.workers import run_in_workers
 from matriarch.backup.postgresql.load.errors import load_error
+from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
 from matriarch.common.architecture import PrivateFile, private_file
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
-from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Part
-from matriarch.repository.stores.base import Store
-from matriarch.sql.application import (
-    adopt_sql,
-)
+from matriarch.sql.application import adopt_sql
 from matriarch.sql.server import Server, Session
 
 _NAME = "matriarch restore"
@@ -49,28 +47,22 @@ def check_tool(opened: OpenedManifest) -> None:
         )
 
 
+@dataclass(frozen=True, slots=True)
 class ParallelLoad:
     """A parallel load into one server.
 
     An error (Corrupt, Unavailable, asyncpg.PostgresError or OSError) leaves the database partly loaded.
     """
 
-    def __init__(
-        self,
-        store: Store,
-        opened: OpenedManifest,
-        server: Server,
-        jobs: int,
-        tracker: ProgressTracker,
-        stop: StopFlag,
-        *,
-        older: bool,
-    ) -> None:
-        """Prepare the load. `older` means that the server is older than PostgreSQL 17."""
-        self._store, self._opened, self._server = store, opened, server
-        self._jobs, self._tracker, self._stop = jobs, tracker, stop
-        self._older = older
-        self._ended = StopFlag()
+    request: RestoreRequest
+    opened: OpenedManifest
+    server: Server
+    older: bool = False  # The server is older than PostgreSQL 17.
+    _ended: StopFlag = field(default_factory=StopFlag)
+
+    @property
+    def _jobs(self) -> int:
+        return jobs(self.opened, self.request.task.jobs)
 
     def database(self, name: str, place: str, settings: Mapping[str, str]) -> bytes:
         """Load the objects of database `name` into the database that is currently called `place`.
@@ -78,16 +70,16 @@ class ParallelLoad:
         Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
         there must not fail the restore, and pg_restore can only stop on all errors or on none.
         """
-        parts = [part for part in self._opened.details.parts if part.database == name]
-        self._tracker.note = f"rows of {name}"
+        parts = [part for part in self.opened.details.parts if part.database == name]
+        self.request.tracker.note = f"rows of {name}"
         self._rows([part for part in parts if part.kind == "rows"], place, settings)
-        self._tracker.note = f"indexes of {name}"
+        self.request.tracker.note = f"indexes of {name}"
         return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
 
     def _rows(self, parts: Sequence[Part], place: str, settings: Mapping[str, str]) -> None:
         waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
         copy = partial(self._copy, adopt_sql(settings))
-        run_in_workers(waiting, self._jobs, partial(self._server.session, place, name=_NAME), copy, self._ended)
+        run_in_workers(waiting, self._jobs, partial(self.server.session, place, name=_NAME), copy, self._ended)
 
     async def _copy(self, setup: str, session: Session, part: Part) -> None:
         assert part.table is not None
@@ -95,18 +87,18 @@ class ParallelLoad:
         copying = session.copy_to_table(
             part.table, schema_name=part.schema, columns=part.columns, source=self._pieces(part)
         )
-        await await_with_check(copying, self._look)
+        await await_with_check(copying, self._check_stop)
         await session.execute("COMMIT")
 
     async def _pieces(self, part: Part) -> AsyncIterator[bytes]:
         """Yield the object's content. Blocking on the store is safe, because this thread loads no other object."""
-        for piece in read(self._store, self._opened, part.object):
-            self._look()
-            self._tracker.add(len(piece))
+        for piece in read(self.request.store, self.opened, part.object):
+            self._check_stop()
+            self.request.tracker.add(len(piece))
             yield piece
 
-    def _look(self) -> None:
-        self._stop.check()
+    def _check_stop(self) -> None:
+        self.request.stop.check()
         self._ended.check()
 
     def _after(self, part: Part, place: str) -> bytes:
@@ -115,12 +107,12 @@ class ParallelLoad:
         A parallel pg_restore needs a file, which on Linux is in memory. The archive contains only definitions, such
         as those of indexes and triggers.
         """
-        conninfo, _ = self._server.libpq(place, name=_NAME)
+        conninfo, _ = self.server.libpq(place, name=_NAME)
         # The server rejects the transaction_timeout that pg_restore 17 sets. search_path.py removes that statement.
-        if self._older:
+        if self.older:
             return self.post_data_sql(part)
-        with private_file(read(self._store, self._opened, part.object)) as archive:
-            (database,) = (d for d in self._opened.details.databases if d.name == part.database)
+        with private_file(read(self.request.store, self.opened, part.object)) as archive:
+            (database,) = (d for d in self.opened.details.databases if d.name == part.database)
             by_psql = _BY_PSQL_WITH_KEYS if "timescaledb" in database.extensions else _BY_PSQL
             listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
             with private_file(line for line in listed if not by_psql.match(line)) as wanted:
@@ -154,7 +146,7 @@ class ParallelLoad:
 
     def post_data_sql(self, part: Part) -> bytes:
         """Return a whole post-data archive as SQL."""
-        with private_file(read(self._store, self._opened, part.object)) as archive:
+        with private_file(read(self.request.store, self.opened, part.object)) as archive:
             return self._pg_restore(part, archive, "--no-tablespaces", "--file=-")
 
     def _pg_restore(
@@ -166,22 +158,17 @@ class ParallelLoad:
         on_line: Callable[[str], None] = lambda _: None,
     ) -> bytes:
         """Run pg_restore and return its output. `wanted` is a file that lists the archive entries to restore."""
-        _, environment = self._server.libpq(part.database, name=_NAME)
+        _, environment = self.server.libpq(part.database, name=_NAME)
         files = [file.descriptor for file in (archive, wanted) if file is not None]
         chosen = [] if wanted is None else [f"--use-list={wanted.path}"]
         arguments = ["pg_restore", *options, *chosen, archive.path]
         child = Subprocess(arguments, environment, stdout=True, files=files, group=True, on_line=on_line)
-        text = bytearray()
-        try:
-            child.copy_out(text.extend, self._stop.check, may_be_silent=True)
-            code = child.wait(self._stop)
-        finally:
-            child.kill()
+        code, text = child.output(self.request.stop)
         if code < 0:
             raise Unavailable(f"pg_restore was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
         if code != 0:
             raise _explained(child.complaint, part.database)
-        return bytes(text)
+        return text
 
 
 def _explained(text: str, database: str) -> Corrupt | Refused | Unavailable:

@@ -9,7 +9,7 @@ expressions are already bound. The database's own search path is therefore used 
 Definitions that call functions themselves are tried with the dump's path first (see `with_function_paths`).
 Materialized views are refreshed with their owner's settings.
 
-Other statements that a target might reject are rewritten in the same pass. See `_made`.
+Other statements that a target might reject are rewritten in the same pass. See `_rewrite_definition`.
 """
 
 from __future__ import annotations
@@ -23,11 +23,7 @@ from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
 from matriarch.backup.postgresql.logical.sql_statements import Statement, Statements
 from matriarch.common.errors import Corrupt
 from matriarch.postgres.sql import literal
-from matriarch.sql.application import (
-    ApplicationSettings,
-    adopt_sql,
-    with_function_paths,
-)
+from matriarch.sql.application import ApplicationSettings, adopt_sql, with_function_paths
 
 _OWN = b"RESET search_path;\n"  # Resets to the application's path, which loader.py has made the default.
 _DUMPS = b"SET search_path = '';\n"
@@ -41,9 +37,6 @@ _CURRENCY = re.compile(rb"SET lc_monetary ")  # Absent from older dumps, which h
 _ALL_SESSIONS = b"ALTER DATABASE :\"DBNAME\" SET lc_monetary = 'C';\n"  # This also covers pg_restore's sessions.
 _TIMEOUT = re.compile(rb"SET transaction_timeout ")
 """pg_dump 17 writes this even for older servers, which reject it. Newer servers get it from restore_parameters."""
-COLUMN_OPTIONS = re.compile(rb"ALTER (FOREIGN )?TABLE .* ALTER COLUMN \S+ SET \( \) ;")
-"""A pg_dump that predates attribute versions (17.12) writes them as the option pg_attver, which others reject."""
-_COMMENTS = re.compile(rb"\A(?:\s|--[^\n]*\n)*")
 _OWNER = re.compile(rb"; Owner: (.*)")  # in pg_dump's comment
 
 # COPY does not write to a materialized view, so the view is marked as a table within one transaction.
@@ -91,14 +84,14 @@ def rewrite_for_rows(
             yield _OWN + statement.text
             yield from found.rows()
             yield _DUMPS
-        elif view := _VIEW_ROWS.fullmatch(_COMMENTS.sub(b"", statement.text)):
+        elif view := _VIEW_ROWS.fullmatch(statement.sql):
             yield from _fill_view(view[1].decode(), found)
         elif _ATTACH.match(statement.outline):
             yield _OWN + statement.text + _DUMPS
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
             yield replacement
         else:
-            yield _made(statement, settings, partial)
+            yield _rewrite_definition(statement.portable(), settings, partial)
 
 
 def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:
@@ -111,18 +104,16 @@ def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:
     yield _DUMPS + f"{as_view}COMMIT;\n".encode()
 
 
-def _made(statement: Statement, settings: ApplicationSettings, partial: bool) -> bytes:
+def _rewrite_definition(statement: Statement, settings: ApplicationSettings, partial: bool) -> bytes:
     """The dump can have any encoding. Latin-1 passes its bytes through unchanged."""
     if _TRIED.match(statement.outline) or (partial and _EVENT_TRIGGER.match(statement.outline)):
         tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
-        alone, setup = _COMMENTS.sub(b"", statement.text).strip(b";\n").decode("latin-1"), ""
-        if statement.outline.startswith(b"REFRESH") and (owner := _OWNER.search(statement.text)):
+        alone, setup = statement.sql.strip(b";\n").decode("latin-1"), ""
+        if statement.outline.startswith(b"REFRESH") and (owner := _OWNER.search(statement.comments)):
             setup = adopt_sql(settings.of_roles(owner[1].decode(errors="replace")))
         return _TRYING.format(tag=tag, statement=alone, setup=setup, marker=SKIP_MARKER).encode("latin-1")
     if (replacement := extension_steps.rewrite_create(statement)) is not None:
         return replacement
-    if COLUMN_OPTIONS.fullmatch(statement.outline):
-        return without_attribute_version(statement.text)
     if _TIMEOUT.match(statement.outline):
         return b""
     if _CURRENCY.match(statement.outline):
@@ -135,9 +126,3 @@ def _made(statement: Statement, settings: ApplicationSettings, partial: bool) ->
     if not calls:
         return statement.text
     return with_function_paths(statement.text.decode("latin-1"), settings.for_rows()["search_path"]).encode("latin-1")
-
-
-def without_attribute_version(text: bytes) -> bytes:
-    head, _, options = text.rpartition(b"(")
-    kept = [option for option in options.rstrip(b");\n").split(b", ") if not option.startswith(b"pg_attver=")]
-    return head + b"(" + b", ".join(kept) + b");\n" if kept else b""

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import asyncpg
-
 from matriarch.backup.postgresql import databases
 from matriarch.backup.postgresql.logical import extensions
 from matriarch.common.errors import MatriarchError
 from matriarch.sql.server import Server, Session
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 _NAMED = 3  # Maximum number of databases, or of objects of one kind, that a message names.
 
@@ -29,7 +28,7 @@ async def find(session: Session, server: Server, names: Sequence[str]) -> dict[s
         try:
             async with server.session(name, name="matriarch restore") as inside:
                 lacks = await _find_unsaved(inside)
-        except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, MatriarchError, OSError):
+        except (*DRIVER_ERRORS, MatriarchError):
             lacks = ["could not be inspected"]  # Assume that it has unsaved data.
         if lacks:
             found[name] = ", ".join(lacks)

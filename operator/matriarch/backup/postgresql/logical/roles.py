@@ -26,8 +26,7 @@ _HASH = "pg_catalog.hashnameextended(rolname, 0)"
 _CREATE = re.compile(rb'^ *CREATE ROLE "((?:[^"]|"")+)"', re.MULTILINE)
 _GRANT = re.compile(rb'^GRANT "(?:[^"]|"")+" TO "((?:[^"]|"")+)"(?: WITH [A-Z, ]+)?;\n', re.MULTILINE)
 _FOR_ALL = re.compile(
-    rb"(?:\s|--[^\n]*\n)*(?:ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT "
-    rb"|GRANT (?:SET|ALTER SYSTEM) ON PARAMETER )"
+    rb"ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT |GRANT (?:SET|ALTER SYSTEM) ON PARAMETER "
 )
 SKIP_MARKER = "passed over: "
 """Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""
@@ -162,7 +161,7 @@ def split_settings(text: bytes) -> tuple[bytes, list[str]]:
     """
     statements = list(Statements([text]))
     end = len(statements)
-    while end and _FOR_ALL.match(statements[end - 1].text):
+    while end and _FOR_ALL.match(statements[end - 1].sql):
         end -= 1
     return b"".join(s.text for s in statements[:end]), [s.text.decode() for s in statements[end:]]
 

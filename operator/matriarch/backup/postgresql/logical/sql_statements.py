@@ -26,6 +26,10 @@ _TOKEN = re.compile(
 )
 _FUNCTION = re.compile(rb"CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE) ")
 _ROWS_END = b"\\.\n"
+_COLUMN_OPTIONS = re.compile(rb"ALTER (FOREIGN )?TABLE .* ALTER COLUMN \S+ SET \( \) ;")
+"""A pg_dump that predates attribute versions (17.12) writes them as the option pg_attver, which others reject."""
+_RENAMED_SETVAL = b"matriarch_builtin_setval"
+"""A writer's older views, rules and defaults call setval by this name (docs/decisions/writers.md)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,26 @@ class Statement:
     An example is `ALTER TABLE ONLY shop . t ADD CONSTRAINT c CHECK ( ) ;`. A string literal appears as `'` and a quoted
     identifier as `""`.
     """
+    start: int = 0  # of the first token in `text`
+
+    @property
+    def comments(self) -> bytes:
+        return self.text[: self.start]
+
+    @property
+    def sql(self) -> bytes:
+        return self.text[self.start :]
+
+    def portable(self) -> Statement:
+        """Return the statement without what only its source accepts. Its `sql` is empty if nothing is left."""
+        sql = self.sql
+        if _COLUMN_OPTIONS.fullmatch(self.outline):
+            head, _, options = sql.rpartition(b"(")
+            kept = [option for option in options.rstrip(b");\n").split(b", ") if not option.startswith(b"pg_attver=")]
+            sql = head + b"(" + b", ".join(kept) + b");\n" if kept else b""
+        elif _RENAMED_SETVAL in sql:
+            sql = _TOKEN.sub(lambda token: b"setval" if token[0].strip(b'"') == _RENAMED_SETVAL else token[0], sql)
+        return Statement(self.comments + sql, self.outline, self.start)
 
 
 class Statements:
@@ -55,7 +79,7 @@ class Statements:
     def next(self) -> Statement | None:
         """Return the next statement, or None at the end. After COPY … FROM stdin, consume `rows` first."""
         outline: list[bytes] = []
-        at, depth, bodies = self._from, 0, 0
+        at, start, depth, bodies = self._from, 0, 0, 0
         while True:
             found = _TOKEN.match(self._data, at)
             if found is None or found.end() == len(self._data):  # The token may continue in the next chunk.
@@ -70,10 +94,12 @@ class Statements:
             kind, token, at = found.lastgroup, found[0], found.end()
             if kind == "blank":
                 continue
+            if not outline:
+                start = found.start() - self._from
             if kind == "command":
                 if outline:
                     raise _not_understood(token)
-                return self._cut(at, token.split()[0])
+                return self._cut(at, token.split()[0], start)
             if token == b")":
                 depth -= 1
             if depth == 0:
@@ -82,7 +108,7 @@ class Statements:
             if token == b"(":
                 depth += 1
             if token == b";" and depth == 0 and bodies == 0:
-                return self._cut(at + self._data.startswith(b"\n", at), b" ".join(outline))
+                return self._cut(at + self._data.startswith(b"\n", at), b" ".join(outline), start)
 
     def rows(self) -> Iterator[bytes]:
         """Yield the data that follows COPY … FROM stdin, including the end-of-data line."""
@@ -125,9 +151,9 @@ class Statements:
         self._data, self._from = b"".join(pieces), 0
         return size > 0
 
-    def _cut(self, end: int, outline: bytes) -> Statement:
+    def _cut(self, end: int, outline: bytes, start: int) -> Statement:
         begin, self._from = self._from, end
-        return Statement(self._data[begin:end], outline)
+        return Statement(self._data[begin:end], outline, start)
 
 
 def _opened(outline: list[bytes], bodies: int) -> int:

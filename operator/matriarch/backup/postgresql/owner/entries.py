@@ -10,7 +10,6 @@ from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
-_COMMENTS = re.compile(r"(?:\s|--[^\n]*\n)*")
 _HEADER = re.compile(r"^-- (?:Data for )?Name: (.*); Type: ([A-Z ]+); Schema: (.*); Owner: (.*)$", re.MULTILINE)
 _IDENTIFIER = re.compile(r'"(?:[^"]|"")+"|[^\s".,();]+')
 _NEW_LARGE_OBJECT = re.compile(r"SELECT pg_catalog\.lo_create\('(\d+)'\);")
@@ -51,9 +50,8 @@ def read_statements(pieces: Iterable[bytes | memoryview]) -> Iterator[DumpStatem
     """Yield the statements of a UTF-8 dump. Raises Corrupt or Refused."""
     statements, entry = Statements(pieces), DumpEntry()
     for statement in statements:
-        text, outline = statement.text.decode(), statement.outline.decode()
-        sql = _COMMENTS.sub("", text, count=1)
-        for header in _HEADER.finditer(text[: len(text) - len(sql)]):
+        sql, outline = statement.portable().sql.decode(), statement.outline.decode()
+        for header in _HEADER.finditer(statement.comments.decode()):
             entry = _entry(header)
         rows = statements.rows() if outline.startswith("COPY ") else None
         yield DumpStatement(entry, sql.strip(), outline, rows)

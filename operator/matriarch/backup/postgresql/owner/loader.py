@@ -10,17 +10,12 @@ from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Seque
 import asyncpg
 
 from matriarch.backup.postgresql.load.errors import without_row_values
-from matriarch.backup.postgresql.load.search_path import COLUMN_OPTIONS, without_attribute_version
 from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
 from matriarch.common.error_text import safe_error_text
 from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
-from matriarch.sql.application import (
-    ApplicationSettings,
-    adopt_sql,
-    with_function_paths,
-)
+from matriarch.sql.application import ApplicationSettings, adopt_sql, with_function_paths
 from matriarch.sql.server import Session
 
 _UNRESOLVED = (asyncpg.UndefinedFunctionError, asyncpg.UndefinedTableError, asyncpg.UndefinedObjectError)
@@ -127,8 +122,6 @@ class SchemaLoader:
                 return
         elif sql.startswith("CREATE FUNCTION "):  # See replaced.check_dependents.
             sql = sql.replace("CREATE", "CREATE OR REPLACE", 1)
-        elif COLUMN_OPTIONS.fullmatch(statement.outline.encode()):
-            sql = without_attribute_version(sql.encode()).decode()
         elif oid := statement.created_large_object:
             unlink = "SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid = $1"
             if await self._session.fetchval(unlink, oid):

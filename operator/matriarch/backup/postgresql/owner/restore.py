@@ -42,14 +42,12 @@ from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database
-from matriarch.sql.application import (
-    application_settings,
-)
+from matriarch.sql.application import application_settings
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Server, ServerFacts, Session
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 _NAME = "matriarch restore"
-_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
 _SETTINGS = set_sql({RESTRICTED_KINDS: "", "default_transaction_read_only": "off"})
 _RELATIONS = """
     SELECT c.oid, n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -96,24 +94,26 @@ async def restore_as_owner(
             try:
                 result = await await_with_check(work.run(), request.stop.check)
             except BaseException:
-                with contextlib.suppress(*_ERRORS):  # Cancel the running statement, so that its locks are released.
+                with contextlib.suppress(
+                    *DRIVER_ERRORS
+                ):  # Cancel the running statement, so that its locks are released.
                     await session.close(timeout=10)
                 raise
             request.stop.check()
             await _commit(transaction)
             request.tracker.warnings += work.warnings
             request.tracker.step("Finishing")
-            with contextlib.suppress(*_ERRORS):  # Autovacuum catches up on what fails here.
+            with contextlib.suppress(*DRIVER_ERRORS):  # Autovacuum catches up on what fails here.
                 await session.execute("ANALYZE (SKIP_LOCKED)")
             return result
-    except _ERRORS as error:
+    except DRIVER_ERRORS as error:
         raise _explain(error) from error
 
 
 async def _commit(transaction: Transaction) -> None:
     try:
         await transaction.commit()
-    except _ERRORS as error:
+    except DRIVER_ERRORS as error:
         raise Unavailable(
             f"The commit of the restore was not confirmed: {safe_error_text(error)}. The database has either all of "
             "the backup or none of it. Check with `matriarch verify --against URL`.",
@@ -152,7 +152,7 @@ async def _ensure_database(server: Server, database: Database, name: str) -> Asy
         yield missing
     except BaseException:
         if missing:
-            with contextlib.suppress(*_ERRORS, MatriarchError):
+            with contextlib.suppress(*DRIVER_ERRORS, MatriarchError):
                 if await target.find_object_in(server, name) is None:
                     async with server.session(server.database or "postgres", name=_NAME) as session:
                         await session.execute(f"DROP DATABASE {quote(name)}", timeout=60)
@@ -223,7 +223,7 @@ class _Backup:
                 rows = directory_objects.read(store, self.opened, part.object)
                 await loader.copy(part.schema, part.table, part.columns, rows)
                 tracker.add(part.object.text_size)
-        archives = ParallelLoad(store, self.opened, server, 1, tracker, self.request.stop, older=False)
+        archives = ParallelLoad(self.request, self.opened, server)
         await loader.load(archives.post_data_sql(part) for part in parts if part.kind == "after")
 
 
