@@ -79,3 +79,18 @@ def test_a_rollback_keeps_null_elements_and_the_settings_of_the_login(source, ta
     target.sql("INSERT INTO t VALUES (ARRAY[NULL])")
     matriarch("import", "rollback", *sides)
     assert source.sql("SELECT tags[1] IS NULL FROM t; SHOW array_nulls", "postgres") == ["t", "off"]
+
+
+def test_an_index_that_deadlocks_in_a_parallel_restore_is_built_afterwards(source, target, tmp_path):
+    source.create_database()
+    source.sql("""
+        CREATE FUNCTION fails_once(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF current_database() <> 'shop' AND current_query() ~ '^CREATE' THEN RAISE 'deadlock detected'; END IF;
+            RETURN $1;
+        END $$;
+        CREATE TABLE t AS SELECT 1 AS n; CREATE INDEX i ON t (fails_once(n)); COMMENT ON INDEX i IS 'depends on it'
+    """)
+    matriarch("backup", "--url", source.url("postgres"), "--store", tmp_path, "--format", "directory")
+    matriarch("restore", "--store", tmp_path, "--to", target.url("postgres", "postgres"))
+    assert "ERROR:  deadlock detected" in (target.folder / "log").read_text()
+    assert target.contents() == source.contents()

@@ -33,6 +33,7 @@ _BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMM
 _BY_PSQL_WITH_KEYS = re.compile(_BY_PSQL.pattern + rb"|\d+; \d+ \d+ (FK CONSTRAINT|COMMENT .* CONSTRAINT) ")
 """With TimescaleDB, foreign keys must be rewritten too (see extension_steps.py)."""
 _FAILURE = re.compile(r"from TOC entry \d+;|could not execute query: .*|errors ignored on restore: \d+")
+_WORTH_RETRY = re.compile("does not exist|deadlock detected")
 
 
 def check_tool(opened: OpenedManifest) -> None:
@@ -121,9 +122,10 @@ class ParallelLoad:
                 return self._pg_restore(part, archive, "--no-tablespaces", "--file=-", wanted=wanted)
 
     def _build(self, part: Part, archive: PrivateFile, wanted: PrivateFile, conninfo: str) -> tuple[bytes, ...]:
-        """Restore the entries in parallel. If a name was not found, return the list prefixes of those that failed.
+        """Restore the entries in parallel. Return the list prefixes of those that psql should try again.
 
         An index may call a function that needs the application's search path. Only psql's input has that retry.
+        pg_restore's own sessions can also deadlock, on the indexes and keys of nested partitions.
         """
         reports: list[str] = []
         options = ("--verbose", f"--jobs={self._jobs}", "--no-password", "--no-tablespaces", "--dbname", conninfo)
@@ -136,7 +138,7 @@ class ParallelLoad:
                 raise
             failed = {report.split()[-1].encode() for report in reports if report.startswith("from")}
             if (
-                "does not exist" in errors[0]
+                _WORTH_RETRY.search(errors[0])
                 and len(errors) == len(failed)
                 and reports[-1].startswith("errors ignored")
             ):
