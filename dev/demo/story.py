@@ -159,7 +159,7 @@ class Demo:
         """A schedule that backs up to S3 every night and keeps 30 days."""
         kubectl = self.kubectl
         spec = {"cluster": CLUSTER, "cron": "0 2 * * *", "timeZone": "Europe/Berlin", "retention": {"days": 30}}
-        kubectl.apply(resource("BackupSchedule", "nightly", spec), namespace=NAMESPACE)
+        kubectl.apply(resource("BackupSchedule", "nightly", spec | {"immediate": False}), namespace=NAMESPACE)
 
         def next_run() -> str | None:
             found = kubectl.get("backupschedule", "nightly", NAMESPACE) or {}

@@ -17,7 +17,6 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup import objectives
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.health import Health
 from matriarch.controller.metrics import backup as metrics_backup
@@ -30,6 +29,7 @@ from matriarch.controller.schedule import drill_status
 from matriarch.controller.search.status import search_gauges
 from matriarch.decide.cluster.hibernation import HIBERNATED
 from matriarch.decide.conditions import hibernation_conditions
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.sql.replication import LogicalSlot
 from tests.monitoring.cases import RESOURCE

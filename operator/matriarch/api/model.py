@@ -117,6 +117,12 @@ class Resource(Model):
     kind: str = ""
     metadata: Metadata
 
+    @property
+    def reference(self) -> dict[str, Any]:
+        """A manifest with only the fields that identify this object."""
+        metadata = {"name": self.metadata.name, "namespace": self.metadata.namespace, "uid": self.metadata.uid}
+        return {"apiVersion": self.api_version, "kind": self.about.kind, "metadata": metadata}
+
 
 def refusals(part: Model, path: str = "") -> list[str]:
     """Run the Python checks of `part` and its children. Return violations as `field: message`, outermost first."""

@@ -171,6 +171,10 @@ def text(secret: Mapping[str, object] | None, key: str) -> str:
         return ""
 
 
+def pair_in(secret: Mapping[str, object] | None) -> Pair:
+    return Pair(text(secret, "tls.crt"), text(secret, "tls.key"))
+
+
 def _load(pair: Pair) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     try:
         certificate = x509.load_pem_x509_certificate(pair.certificate.encode())

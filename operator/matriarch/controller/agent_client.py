@@ -268,7 +268,7 @@ def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:
     return context
 
 
-async def read_body(answer: aiohttp.ClientResponse) -> bytes:
+async def read_body(answer: aiohttp.ClientResponse, limit: int = _MOST) -> bytes:
     """Read a response body. Raises ValueError if it exceeds the size limit.
 
     A Pod is controlled by the users of its namespace, whereas the controller's memory is shared by all namespaces.
@@ -276,8 +276,8 @@ async def read_body(answer: aiohttp.ClientResponse) -> bytes:
     body = bytearray()
     async for piece in answer.content.iter_any():
         body += piece
-        if len(body) > _MOST:
-            raise ValueError(f"the response is longer than {_MOST} bytes")
+        if len(body) > limit:
+            raise ValueError(f"the response is longer than {limit} bytes")
     return bytes(body)
 
 

@@ -9,13 +9,14 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import pki
 from matriarch.common.errors import Refused
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.cluster.objects.drift import comparable, is_there, with_running_probes
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import report_part
 from matriarch.decide.cluster.facts import Ref
-from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import condition_of, status_of
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.resources import cache
@@ -31,9 +32,9 @@ RENEW_AFTER = timedelta(days=540)  # of the certificate's two years; a renewal r
 
 def wake(env: Env, resource: Object) -> None:
     """Queue the cache if the cluster has one, or had one until now: at once if the spec has changed."""
-    metadata, reported = resource["metadata"], _reported(resource)
+    metadata, reported = resource["metadata"], condition_of(resource, CONDITION)
     if "cache" in resource["spec"] or reported:
-        is_current = reported and reported[0].get("observedGeneration") == metadata["generation"]
+        is_current = reported.get("observedGeneration") == metadata["generation"]
         env.queue.add_after(Key(KIND, metadata["namespace"], metadata["name"]), INTERVAL if is_current else 0)
 
 
@@ -50,7 +51,7 @@ async def reconcile_cache(key: Key, env: Env) -> float | None:
     if cluster.spec.cache is None:
         for kind, name in existing:
             await env.kube.delete(kind, key.namespace, name)
-        await _report(resource, [], env)
+        await report_part(env, resource, STATUS_MANAGER, [CONDITION], [])
         return None
     try:
         condition = await _write_objects(cluster, existing, env)
@@ -58,7 +59,7 @@ async def reconcile_cache(key: Key, env: Env) -> float | None:
         condition = Condition(
             CONDITION, "False", error.reason if type(error) is Refused else "ObjectRefused", str(error)
         )
-    await _report(resource, [] if cluster.spec.hibernate else [condition], env)
+    await report_part(env, resource, STATUS_MANAGER, [CONDITION], [] if cluster.spec.hibernate else [condition])
     return WHILE_STARTING if condition.reason == "NoPod" and not cluster.spec.hibernate else INTERVAL
 
 
@@ -77,7 +78,7 @@ async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], 
         if not is_there(comparable(desired), existing.get(ref)):
             existing[ref] = await env.kube.apply(desired, manager=MANAGER)
     deployment = existing[Ref("Deployment", name)]
-    status = deployment.get("status") or {}
+    status = status_of(deployment)
     is_current = status.get("observedGeneration") == deployment["metadata"]["generation"] and status.get(
         "updatedReplicas"
     )
@@ -89,7 +90,7 @@ async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], 
 def _keys(b: Blueprint, secret: Object | None, now: datetime) -> dict[str, str]:
     """Return the stored CA and certificate, after creating or renewing what is due."""
     authority = pki.Pair(pki.text(secret, "ca.crt"), pki.text(secret, "ca.key"))
-    server = pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))
+    server = pki.pair_in(secret)
     issued = pki.describe(server.certificate) if authority.key else None
     authority = authority if authority.key else pki.create_ca(cache.name(b.name), b.namespace, now)
     if issued is None or now - issued.not_before > RENEW_AFTER:
@@ -100,15 +101,3 @@ def _keys(b: Blueprint, secret: Object | None, now: datetime) -> dict[str, str]:
         "tls.crt": server.certificate,
         "tls.key": server.key,
     }
-
-
-def _reported(resource: Object) -> list[Object]:
-    return [c for c in (resource.get("status") or {}).get("conditions") or () if c["type"] == CONDITION]
-
-
-async def _report(resource: Object, wanted: list[Condition], env: Env) -> None:
-    metadata, previous = resource["metadata"], _reported(resource)
-    if (own := conditions(previous, wanted, metadata["generation"], rfc3339(env.now()))) != previous:
-        target = {key: metadata[key] for key in ("name", "namespace")}
-        update = {"kind": "DatabaseCluster", "metadata": target, "status": {"conditions": own}}
-        await env.kube.apply_status(update, manager=STATUS_MANAGER)

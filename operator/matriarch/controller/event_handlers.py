@@ -20,31 +20,19 @@ import kopf
 
 from matriarch.controller import cancel
 from matriarch.controller.cluster.facts import is_ready
+from matriarch.controller.cluster.gather import LISTED
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease_codec import ANNOTATION, text_without_wal_positions
+from matriarch.decide.objects import status_of
 from matriarch.kube.cancel_requests import requests_of
 from matriarch.kube.client import Kube
 from matriarch.kube.kinds import GROUP, KINDS
 from matriarch.kube.watch import follow_objects
 from matriarch.resources.names import CLUSTER_LABEL, MANAGED_BY, NAME
 
-OWNED = (
-    "Pod",
-    "PersistentVolumeClaim",
-    "Service",
-    "Secret",
-    "ConfigMap",
-    "EndpointSlice",
-    "Lease",
-    "Job",
-    "PodDisruptionBudget",
-    "ServiceAccount",
-    "Role",
-    "RoleBinding",
-    "Deployment",
-)
+OWNED = (*LISTED, "Lease", "Job")
 
 log = logging.getLogger(__name__)
 
@@ -137,7 +125,7 @@ class EventHandlers:
             return  # the agents manage the endpoints
         if kind == "Pod" and (cluster := (metadata.get("labels") or {}).get(CLUSTER_LABEL)):
             # An election cannot wait for the routine work of a new leader.
-            is_routine = listed and is_ready(body.get("status") or {})
+            is_routine = listed and is_ready(status_of(body))
             self._put(Key("Election", metadata["namespace"], cluster), None if is_routine else 0)
         for key in owners(body, self.roots):
             delay = CLIENTS_FIRST if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0

@@ -10,6 +10,7 @@ import aiohttp
 
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
+from matriarch.controller.agent_client import read_body
 from matriarch.controller.env import Env
 from matriarch.kube.client import Object
 from matriarch.postgres.monitoring import METRICS_PORT
@@ -34,20 +35,18 @@ class Monitor:
     async def get(self, path: str, seconds: float = TIMEOUT) -> bytes:
         host = f"[{self.address}]" if ":" in self.address else self.address
         url, timeout = f"http://{host}:{METRICS_PORT}{path}", aiohttp.ClientTimeout(total=seconds, connect=3)
-        body = bytearray()
         try:
             async with aiohttp.request("GET", url, timeout=timeout, allow_redirects=False) as response:
-                async for chunk in response.content.iter_any():
-                    body += chunk
-                    if len(body) > MAX_RESPONSE:
-                        raise Unavailable(f"The monitor of {self.pod} sent an oversized response.")
+                body = await read_body(response, MAX_RESPONSE)
         except (aiohttp.ClientError, OSError) as error:
             cause = str(error) or "no response"
             message = f"The monitor of {self.pod} is not reachable on port {METRICS_PORT}: {cause}."
             raise Unavailable(message) from error
+        except ValueError as error:
+            raise Unavailable(f"The monitor of {self.pod} sent an oversized response.") from error
         if response.status != 200:
             raise Unavailable(f"The monitor of {self.pod} failed: {body[:300].decode(errors='replace')}")
-        return bytes(body)
+        return body
 
 
 async def find_monitor(env: Env, cluster: Object) -> Monitor:

@@ -13,12 +13,12 @@ from weakref import WeakValueDictionary
 
 from matriarch.api.cluster.topology import has_members
 from matriarch.controller.env import Env
-from matriarch.decide.online_import.holds import side_of
+from matriarch.decide.online_import.holds import hold, side_of
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.operations.resources import inherited, operations_of
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
-from matriarch.kube.cluster_backups import backups_of
-from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.kube.listing import backups_of, list_if_installed
 from matriarch.resources.members import PARENT_LABEL
 
 _locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
@@ -42,12 +42,14 @@ async def admission(
         yield found
 
 
+async def import_hold(env: Env, namespace: str, cluster: str, *, only_if_closed: bool = False) -> Verdict | None:
+    """Return why an Import holds the cluster, if one does."""
+    return hold(await list_if_installed(env.kube, "Import", namespace), cluster, only_if_closed=only_if_closed)
+
+
 async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) -> list[Object]:
     """Return the resources of one kind that work on the cluster."""
-    try:
-        found = await env.kube.list(kind, namespace)
-    except (NotFound, Forbidden):  # the CRD and its permissions are not installed yet
-        return []
+    found = await list_if_installed(env.kube, kind, namespace)
     if kind == "Import":
         return [each for each in found if side_of(each, cluster)]
     return [each for each in found if each["spec"].get("target", each["spec"])["cluster"] == cluster]

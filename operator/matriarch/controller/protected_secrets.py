@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from matriarch.common import pki
 from matriarch.common.errors import Refused
-from matriarch.controller.backup.encryption_key import KEY_ID, generated_secret_name, read_key
+from matriarch.controller.backup.encryption_key import KEY_ID, generated_secret_name
+from matriarch.controller.backup.store import read_key
 from matriarch.kube.client import Kube, Object
 from matriarch.resources import names
 from matriarch.resources.online_import import IMPORT_OF

@@ -54,7 +54,7 @@ async def connect(
         raise Unavailable(f"cluster {name} has not started yet", reason="ClusterUnavailable")
     if password is None and user == SUPERUSER:
         password = pki.text(superuser, "password").strip()  # `superuserAccess` replaces the certificate
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    signer = pki.pair_in(authority)
     host = names.write_host(name, namespace)
     context = await asyncio.to_thread(_tls_context, signer, pki.text(job_tls, "ca.crt"), user, host)
     with env.places.waiting():

@@ -26,6 +26,7 @@ from matriarch.decide.cluster.assessment import (
 from matriarch.decide.cluster.facts import ClusterSnapshot
 from matriarch.decide.cluster.volume_growth import unfinished_expansion
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, describe_hold
+from matriarch.decide.objects import Manifest, rfc3339, status_of
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOSS_SEEN = "matriarch.dev/loss-seen"
@@ -117,7 +118,7 @@ def possible_loss(facts: ClusterSnapshot) -> Condition | None:
 
 def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
     """Return the PrimarySlow condition while the primary reports slow commits or logins."""
-    primary = facts.get(facts.holder) if facts.holder else None
+    primary = facts.primary
     if primary is None or primary.agent is None or not primary.agent.slow:
         return None
     limit = primary.pod.cpu_limit if primary.pod is not None else ""
@@ -263,3 +264,17 @@ def conditions(
             }
         )
     return made
+
+
+def next_conditions(resource: Manifest, wanted: Iterable[Condition], now: datetime) -> list[dict[str, Any]]:
+    previous, generation = status_of(resource).get("conditions") or (), resource["metadata"].get("generation", 0)
+    return conditions(previous, wanted, generation, rfc3339(now))
+
+
+def common_status(resource: Manifest, phase: str, wanted: Iterable[Condition], now: datetime) -> dict[str, Any]:
+    """Return the fields that the status of every kind has."""
+    return {
+        "observedGeneration": resource["metadata"].get("generation", 0),
+        "phase": str(phase),
+        "conditions": next_conditions(resource, wanted, now),
+    }

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 MAX_JOBS = 3
 """The total number of Jobs to create for one task when Jobs disappear before their result is known.
@@ -103,21 +103,19 @@ def check_dependencies(needs: Iterable[JobDependency]) -> Verdict | None:
 
 def _check_dependency(need: JobDependency) -> Verdict | None:
     if need.found is None:
-        return Verdict(
-            Readiness.WORKING,
+        return Verdict.working(
             f"Missing{'Claim' if need.kind == 'PersistentVolumeClaim' else need.kind}",
             f"{need.kind} {need.name} does not exist; it must hold {need.holds}. Create it in this namespace.",
         )
     missing = [key for key in need.keys if key not in need.found]
     if missing:
-        return Verdict(
-            Readiness.WORKING,
+        return Verdict.working(
             "MissingSecretKey",
             f"Secret {need.name} has no {' and no '.join(missing)}, but must hold {need.holds}. Add "
             f"{'it' if len(missing) == 1 else 'them'}, or name other keys in the cluster's spec.backup.",
         )
     if need.problem:
-        return Verdict(Readiness.WORKING, need.reason or f"Invalid{need.kind}", need.problem)
+        return Verdict.working(need.reason or f"Invalid{need.kind}", need.problem)
     return None
 
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from matriarch.common.errors import Refused, Unavailable
+
 
 class Readiness(StrEnum):
     """Whether a user or tool that waits for the resource can proceed, should keep waiting, or must intervene."""
@@ -30,3 +32,19 @@ class Verdict:
     message: str
     queued: bool = False
     """Whether the resource waits for another operation on its cluster: Waiting=True."""
+
+    @classmethod
+    def ready(cls, reason: str, message: str) -> Verdict:
+        return cls(Readiness.READY, reason, message)
+
+    @classmethod
+    def working(cls, reason: str, message: str) -> Verdict:
+        return cls(Readiness.WORKING, reason, message)
+
+    @classmethod
+    def stalled(cls, reason: str, message: str) -> Verdict:
+        return cls(Readiness.STALLED, reason, message)
+
+    @classmethod
+    def from_error(cls, error: Refused | Unavailable) -> Verdict:
+        return cls(Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING, error.reason, str(error))

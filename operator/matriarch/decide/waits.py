@@ -20,7 +20,7 @@ from matriarch.decide.jobs import (
     time_without_pod,
     why_failed,
 )
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 
 class WaitState(Enum):
@@ -71,9 +71,9 @@ def await_job(
 def delay_verdict(job: JobFacts, result: Result | None, what: str) -> Verdict | None:
     """Return why a running Job is behind, if its Pod does not start or an attempt has failed."""
     if job.waiting:
-        return Verdict(Readiness.WORKING, "PodWaiting", job.waiting)
+        return Verdict.working("PodWaiting", job.waiting)
     cause = out_of_memory_message(what) if job.out_of_memory else result and (result.message or result.reason)
-    return Verdict(Readiness.WORKING, "Retrying", f"Retrying after a failed attempt: {cause}") if cause else None
+    return Verdict.working("Retrying", f"Retrying after a failed attempt: {cause}") if cause else None
 
 
 def await_backup(backup: BackupOutcome | None) -> Awaited:

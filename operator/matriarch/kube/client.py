@@ -294,7 +294,7 @@ class Kube:
 
     async def stream(
         self, kind: str, namespace: str | None, query: Mapping[str, str], *, inactivity: float
-    ) -> AsyncIterator[bytes]:
+    ) -> AsyncGenerator[bytes]:
         """Yield the raw lines of one watch request. Raise Unavailable after `inactivity` seconds without data."""
         path = kind_named(kind).path(namespace)
         limits = aiohttp.ClientTimeout(total=None, sock_connect=self._timeout, sock_read=inactivity)

@@ -19,18 +19,6 @@ from typing import Any
 
 from matriarch.common.errors import MatriarchError, Unavailable
 
-__all__ = [
-    "ApiError",
-    "Conflict",
-    "Forbidden",
-    "Gone",
-    "Initializing",
-    "Invalid",
-    "NotFound",
-    "WebhookUnavailable",
-    "from_answer",
-]
-
 
 class ApiError(MatriarchError):
     """A rejected request. `status` is the HTTP code. `reason` and `said` are the Status object's reason and message."""

@@ -13,95 +13,44 @@ import logging
 import random
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 from matriarch.common.backoff import backoff
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import ApiError, Gone, from_answer
 
-Object = dict[str, Any]
+if TYPE_CHECKING:
+    from matriarch.kube.client import Kube, Object
 
 INACTIVITY = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
 _LIFE = 290  # seconds after which the server ends a watch; the next one starts with a list
 _FIRST_RETRY, _LAST_RETRY = 0.1, 5.0  # seconds
-_SETTLED = 10.0  # seconds; a connection that lasted this long resets the backoff
+_SETTLED = 10.0  # seconds; a connection that lasted this long is retried without backoff
 _VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 
 log = logging.getLogger(__name__)
 
 
-class WatchClient(Protocol):
-    """The two API client methods that a watch needs."""
-
-    async def list_with_version(
-        self,
-        kind: str,
-        namespace: str | None,
-        *,
-        labels: Mapping[str, str] | None,
-        name: str | None,
-        keep: Callable[[Object], Object | None] | None = None,
-    ) -> tuple[list[Object], str]: ...
-
-    def stream(
-        self, kind: str, namespace: str | None, query: Mapping[str, str], *, inactivity: float
-    ) -> AsyncIterator[bytes]: ...
-
-
 async def watch_objects(
-    kube: WatchClient,
-    kind: str,
-    namespace: str | None,
-    *,
-    labels: Mapping[str, str] | None = None,
-    name: str | None = None,
-    inactivity: float = INACTIVITY,
+    kube: Kube, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None = None, name: str | None = None
 ) -> AsyncIterator[tuple[str, Object]]:
     """Implement `Kube.watch`."""
     known: dict[tuple[str, str], Object] = {}
-    version: str | None = None
-    failures = 0
-    while True:
-        started = time.monotonic()
-        try:
-            if version is None:
-                items, fresh = await kube.list_with_version(kind, namespace, labels=labels, name=name)
-                for event, obj in _differences(known, items):
-                    yield event, obj
-                version = fresh
-            lines = kube.stream(kind, namespace, _query(labels, name, version), inactivity=inactivity)
-            async with aclosing(lines):  # type: ignore[type-var] # the protocol hides that this is an async generator
-                async for line in lines:
-                    event, obj = _parse(line, kind)
-                    version = obj["metadata"]["resourceVersion"]
-                    if event == "BOOKMARK":
-                        continue
-                    _remember(known, event, obj)
-                    yield event, obj
-            failures = 0
-            if time.monotonic() - started > 1.0:
-                # The watch timed out normally. Relist, because a restored etcd has lower resource versions, and a watch
-                # from a version that it has not reached yet would receive nothing.
-                version = None
-                continue
-            problem: Exception = Unavailable(f"watch {kind}: ended immediately")
-        except Gone as e:
-            log.debug("watch of %s in %s is relisting: %s", kind, namespace or "all namespaces", e)
-            version, problem = None, e
-        except (Unavailable, ApiError) as e:
-            problem = e
-        failures = 1 if time.monotonic() - started > _SETTLED else failures + 1
-        if failures >= 3:
-            version = None  # after an etcd restore, the server may reject this version indefinitely
-        if failures in {3, 10, 100}:  # one or two failures are normal when the API server restarts
-            log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", problem)
-        await asyncio.sleep(_pause(failures))
+
+    async def relist() -> tuple[list[tuple[str, Object]], str]:
+        items, version = await kube.list_with_version(kind, namespace, labels=labels, name=name)
+        return _differences(known, items), version
+
+    async with aclosing(_events(kube, kind, namespace, selectors(labels, name), relist, is_cheap=True)) as events:
+        async for event, obj in events:
+            _remember(known, event, obj)
+            yield event, obj
 
 
 async def follow_objects(
-    kube: WatchClient,
+    kube: Kube,
     kind: str,
     namespace: str | None,
     labels: Mapping[str, str],
@@ -115,19 +64,48 @@ async def follow_objects(
     def listed(obj: Object) -> None:
         handle("LISTED", {**obj, "kind": kind})
 
+    async def relist() -> tuple[list[tuple[str, Object]], str]:
+        _, version = await kube.list_with_version(kind, namespace, labels=labels, keep=listed)
+        return [], version
+
+    async with aclosing(_events(kube, kind, namespace, selectors(labels, None), relist, is_cheap=False)) as events:
+        async for event, obj in events:
+            handle(event, obj)
+
+
+async def _events(
+    kube: Kube,
+    kind: str,
+    namespace: str | None,
+    selection: Mapping[str, str],
+    relist: Callable[[], Awaitable[tuple[list[tuple[str, Object]], str]]],
+    *,
+    is_cheap: bool,
+) -> AsyncGenerator[tuple[str, Object]]:
+    """Yield the events from `relist`, and then those after the version that it returns.
+
+    A restored etcd has lower resource versions, and a watch from one that it has not reached is rejected or receives
+    nothing. So the list is repeated after three attempts without an event and, if it `is_cheap`, after every timeout.
+    """
     version: str | None = None
     failures = 0  # attempts since the last event or bookmark
     while True:
+        started = time.monotonic()
         try:
             if version is None:
-                _, version = await kube.list_with_version(kind, namespace, labels=labels, name=None, keep=listed)
-            lines = kube.stream(kind, namespace, _query(labels, None, version), inactivity=INACTIVITY)
-            async with aclosing(lines):  # type: ignore[type-var] # the protocol hides that this is an async generator
+                differences, version = await relist()
+                for difference in differences:
+                    yield difference
+            lines = kube.stream(kind, namespace, _query(selection, version), inactivity=INACTIVITY)
+            async with aclosing(lines):
                 async for line in lines:
                     event, obj = _parse(line, kind)
                     version, failures = obj["metadata"]["resourceVersion"], 0
                     if event != "BOOKMARK":
-                        handle(event, obj)
+                        yield event, obj
+            if is_cheap and time.monotonic() - started > 1.0:
+                version, failures = None, 0
+                continue
         except Gone:
             version = None
         except (Unavailable, ApiError) as e:
@@ -135,12 +113,9 @@ async def follow_objects(
                 log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", e)
         failures += 1
         if failures >= 3:
-            version = None  # after an etcd restore, the server may never reach this version
-        await asyncio.sleep(_pause(failures))
-
-
-def _pause(failures: int) -> float:
-    return backoff(failures, _FIRST_RETRY, _LAST_RETRY) * random.uniform(0.5, 1.0)  # noqa: S311
+            version = None
+        pause = backoff(1 if time.monotonic() - started > _SETTLED else failures, _FIRST_RETRY, _LAST_RETRY)
+        await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter, not security
 
 
 def selectors(
@@ -162,9 +137,9 @@ def selectors(
     return query
 
 
-def _query(labels: Mapping[str, str] | None, name: str | None, version: str) -> dict[str, str]:
+def _query(selection: Mapping[str, str], version: str) -> dict[str, str]:
     return {
-        **selectors(labels, name),
+        **selection,
         "resourceVersion": version,
         "allowWatchBookmarks": "true",
         "timeoutSeconds": str(_LIFE + random.randrange(20)),  # noqa: S311 - jitter, not security
@@ -196,7 +171,7 @@ def _remember(known: dict[tuple[str, str], Object], event: str, obj: Object) -> 
 
 
 def _differences(known: dict[tuple[str, str], Object], items: list[Object]) -> list[tuple[str, Object]]:
-    """Return the events that turn `known` into the fresh list `items`, and update `known`.
+    """Return the events that turn `known` into the fresh list `items`, and drop the deleted objects from it.
 
     An object whose UID has changed was deleted and recreated, so it produces both events.
     """
@@ -211,5 +186,4 @@ def _differences(known: dict[tuple[str, str], Object], items: list[Object]) -> l
         if old_version == new["metadata"].get("resourceVersion"):
             continue
         events.append(("ADDED" if key not in known else "MODIFIED", new))
-        _remember(known, "ADDED", new)
     return events

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.resources import names
-
-Object = dict[str, Any]
+from matriarch.resources.blueprint import Object
 
 NODE_LABEL = "kubernetes.io/arch"
 

@@ -9,7 +9,13 @@ from __future__ import annotations
 from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef
 from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.store_secrets import KEY_FILE, SecretFiles, files_of, identity_labels, key_files
+from matriarch.resources.store_secrets import (
+    KEY_FILE,
+    files_of,
+    identity_labels,
+    key_files,
+    projected_volume,
+)
 
 STORE_PATH = "/etc/matriarch/archive-store"
 KEY_PATH = "/etc/matriarch/archive-key"
@@ -122,22 +128,8 @@ def is_mounted(b: Blueprint, pod: Object) -> bool:
 
 def _of(name: str, store: BackupStore, keyed: tuple[EncryptionKeyRef, ...]) -> list[Object]:
     files = files_of(store)
-    found = [_projected(f"{name}-store", files)] if files else []
+    found = [projected_volume(f"{name}-store", files, optional=True)] if files else []
     if keyed:
         present, *earlier = keyed
-        found.append(_projected(f"{name}-key", key_files(present, earlier)))
+        found.append(projected_volume(f"{name}-key", key_files(present, earlier), optional=True))
     return found
-
-
-def _projected(name: str, files: tuple[SecretFiles, ...]) -> Object:
-    sources = [
-        {
-            "secret": {
-                "name": f.secret,
-                "items": [{"key": key, "path": path} for key, path in sorted(f.files.items())],
-                "optional": True,
-            }
-        }
-        for f in files
-    ]
-    return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}

@@ -8,6 +8,7 @@ from typing import Any
 from matriarch.api.cluster.defaults import ClusterDefaults
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.decide.database.libraries import Preload
+from matriarch.decide.objects import owner_references
 from matriarch.resources import names
 
 Object = dict[str, Any]
@@ -45,10 +46,7 @@ class Blueprint:
     @property
     def owners(self) -> list[dict[str, object]]:
         """The owner references for objects that are deleted with the DatabaseCluster."""
-        meta = self.cluster.metadata
-        return names.owned_by(
-            {"apiVersion": self.cluster.api_version, "kind": "DatabaseCluster", "name": meta.name, "uid": meta.uid}
-        )
+        return owner_references(self.cluster.reference)
 
     def metadata(self, name: str, *, instance: str | None = None, owned: bool = True) -> Object:
         """Build an object's metadata. With `owned=False` it has no owner reference, and outlives the cluster."""

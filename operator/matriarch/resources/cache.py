@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 from collections.abc import Mapping
 from urllib.parse import quote
 
 from matriarch.api.cluster.cache import Cache
 from matriarch.common.units import quantity
+from matriarch.decide.objects import secret_data
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.containers import with_quota_limits
+from matriarch.resources.containers import container_security, secret_volume, with_quota_limits
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import USER
+from matriarch.resources.worker import deployment_spec, worker_pod
 
 CACHE_OF = "matriarch.dev/cache-of"
 PORT = 6379
@@ -91,20 +91,14 @@ def _metadata(b: Blueprint, object_name: str) -> Object:
 
 
 def _secret(b: Blueprint, object_name: str, data: Mapping[str, str]) -> Object:
-    encoded = {key: base64.b64encode(value.encode()).decode() for key, value in data.items()}
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": _metadata(b, object_name), "data": encoded}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": _metadata(b, object_name), "data": secret_data(data)}
 
 
 def _deployment(b: Blueprint, memory: int, digest: str) -> Object:
     metadata = {"labels": _labels(b), "annotations": {names.POD_HASH: digest}}
-    spec = {
-        "replicas": 0 if b.cluster.spec.hibernate else 1,
-        "revisionHistoryLimit": 2,
-        # Two servers would give clients different values, but `Recreate` would wait for ever for a Pod on a lost node.
-        "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}},
-        "selector": {"matchLabels": {CACHE_OF: b.name}},
-        "template": with_metadata(b.cluster, {"metadata": metadata, "spec": _pod(b, memory)}),
-    }
+    spec = deployment_spec(
+        b.cluster, {CACHE_OF: b.name}, metadata, _pod(b, memory), 0 if b.cluster.spec.hibernate else 1
+    )
     annotations = {names.POD_HASH: hashlib.sha256(repr(spec).encode()).hexdigest()[:16]}
     metadata = {**_metadata(b, name(b.name)), "annotations": annotations}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
@@ -126,31 +120,8 @@ def _pod(b: Blueprint, memory: int) -> Object:
             "timeoutSeconds": 30,  # the command shares the CPU limit of a busy server
         },
         "resources": with_quota_limits(resources, b.cluster.spec),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "volumeMounts": [{"name": "settings", "mountPath": FOLDER, "readOnly": True}],
     }
-    items = [{"key": key, "path": key} for key in ("valkey.conf", "tls.crt", "tls.key")]
-    secret = {"secretName": server_secret_name(b.name), "defaultMode": 0o440, "items": items}
-    inherited = b.cluster.spec.model_dump(
-        by_alias=True, exclude_none=True, include={"scheduling", "image_pull_secrets"}
-    )
-    scheduling = {key: value for key, value in inherited.pop("scheduling", {}).items() if key != "spread"}
-    return {
-        **inherited,
-        **scheduling,
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [container],
-        "volumes": [{"name": "settings", "secret": secret}],
-    }
+    volume = secret_volume("settings", server_secret_name(b.name), ("valkey.conf", "tls.crt", "tls.key"))
+    return worker_pod(b.cluster, container, [volume])

@@ -1,4 +1,4 @@
-"""Add the user's environment variables, sidecars and volumes to a Pod spec, and the limits that a quota requires."""
+"""The parts that Pods share: security contexts, the user's variables, sidecars and volumes, and resource limits."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import Any
 from matriarch.api.cluster.containers import Sidecar, Variable
 from matriarch.api.cluster.spec import DatabaseClusterSpec
 from matriarch.common.units import quantity
+from matriarch.decide.objects import without_none
+from matriarch.resources.blueprint import Object
 
-Object = dict[str, Any]
-
+USER = 999
 MOUNT_ROOT = "/mnt"
 DEFAULT_MEMORY_LIMIT = "512Mi"
 HIGHEST_DEFAULT_CPU_LIMIT = "2"
@@ -18,6 +19,37 @@ _PREFIX = "extra-"  # keeps the user's volume names apart from the operator's
 _SIDECAR_REQUESTS = {"cpu": "10m", "memory": "32Mi"}
 # Kubernetes mounts no token into a container that already has a mount at this path.
 _NO_TOKEN = {"name": "no-token", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "readOnly": True}
+
+
+def pod_security(*, has_data: bool = False) -> Object:
+    """With `has_data`, the kubelet does not change the group of every file on the volume at each start."""
+    return {
+        "runAsNonRoot": True,
+        "runAsUser": USER,
+        "runAsGroup": USER,
+        "fsGroup": USER,
+        **({"fsGroupChangePolicy": "OnRootMismatch"} if has_data else {}),
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }
+
+
+def container_security() -> Object:
+    return {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True, "capabilities": {"drop": ["ALL"]}}
+
+
+def secret_volume(name: str, secret: str, keys: Iterable[str] = (), *, optional: bool = False) -> Object:
+    """Return a volume with these keys of a Secret, or with all of them."""
+    items = [{"key": key, "path": key} for key in keys]
+    source = {"secretName": secret, "defaultMode": 0o440, "items": items or None, "optional": optional or None}
+    return {"name": name, "secret": without_none(source)}
+
+
+def mount_volume(pod_spec: Object, volume: Object, path: str) -> Object:
+    """Add a volume, mount it in the first container, and return the mount."""
+    mount = {"name": volume["name"], "mountPath": path}
+    pod_spec["volumes"].append(volume)
+    pod_spec["containers"][0]["volumeMounts"].append(mount)
+    return mount
 
 
 def environment(variables: Iterable[Variable] | None) -> list[Object]:
@@ -33,9 +65,7 @@ def customize_instance(pod_spec: Object, spec: DatabaseClusterSpec) -> Object:
         container["env"] = [*container.get("env", ()), *environment(spec.env)]
     for volume in spec.volumes or ():
         source = volume.model_dump(by_alias=True, exclude_none=True)
-        pod_spec["volumes"].append({**source, "name": _PREFIX + volume.name})
-        mount = {"name": _PREFIX + volume.name, "mountPath": f"{MOUNT_ROOT}/{volume.name}"}
-        pod_spec["containers"][0]["volumeMounts"].append(mount)
+        mount_volume(pod_spec, {**source, "name": _PREFIX + volume.name}, f"{MOUNT_ROOT}/{volume.name}")
     if spec.sidecars:
         pod_spec["volumes"].append({"name": _NO_TOKEN["name"], "emptyDir": {}})
         pod_spec["containers"] += [_sidecar(sidecar, spec) for sidecar in spec.sidecars]

@@ -7,11 +7,9 @@ the code that configures it and checks what it restores.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
+from matriarch.resources.blueprint import Object
 from matriarch.resources.store_secrets import SecretFiles
-
-Object = dict[str, Any]
 
 CONTAINER = "litestream"
 RUN_PATH = "/run/litestream"

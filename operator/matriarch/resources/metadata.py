@@ -8,14 +8,14 @@ from the spec from one that another tool added.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, get_args
+from typing import get_args
 
 from matriarch.api.cluster.metadata import ObjectKind
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.decide.objects import annotations_of
 from matriarch.resources import names
+from matriarch.resources.blueprint import Object
 from matriarch.resources.members import SERVES_LABEL
-
-Object = dict[str, Any]
 
 RECORD = "matriarch.dev/custom-metadata"
 """A list such as `labels:team annotations:example.com/owner`."""
@@ -41,7 +41,7 @@ def with_recorded_metadata(template: Object, source: Object) -> Object:
 
 
 def has_record(obj: Object) -> bool:
-    return RECORD in (obj["metadata"].get("annotations") or {})
+    return RECORD in annotations_of(obj)
 
 
 def metadata_patch(cluster: DatabaseCluster, obj: Object) -> Object:
@@ -74,6 +74,6 @@ def _custom(cluster: DatabaseCluster, obj: Object) -> dict[str, dict[str, str]]:
 
 
 def _recorded(obj: Object, section: str) -> list[str]:
-    entries = (obj["metadata"].get("annotations") or {}).get(RECORD, "").split()
+    entries = annotations_of(obj).get(RECORD, "").split()
     keys = [entry.removeprefix(f"{section}:") for entry in entries if entry.startswith(f"{section}:")]
     return [*keys, RECORD] if section == "annotations" else keys

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Mapping
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.online_import import Import
+from matriarch.decide.objects import child_metadata, secret_data
 from matriarch.resources import names
 from matriarch.resources.blueprint import Object
-from matriarch.resources.containers import with_quota_limits
+from matriarch.resources.containers import container_security, with_quota_limits
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import USER
+from matriarch.resources.rbac import bound_role, policy_rule
+from matriarch.resources.worker import deployment_spec, worker_pod
 
 IMPORT_OF = "matriarch.dev/import-of"
-_RBAC = "rbac.authorization.k8s.io"
 _QUOTA_MEMORY = "1Gi"  # pg_dump needs memory in proportion to the schema
 
 
@@ -23,43 +23,28 @@ def worker_name(resource: str) -> str:
     return f"{resource}-import"
 
 
-def encoded(files: Mapping[str, str]) -> dict[str, str]:
-    return {key: base64.b64encode(value.encode()).decode() for key, value in files.items()}
-
-
 def secret(resource: Import, cluster: DatabaseCluster, name: str, files: Mapping[str, str]) -> Object:
-    metadata = {**_metadata(resource), "name": name}
-    return with_metadata(cluster, {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": encoded(files)})
+    metadata = child_metadata(resource.reference, name, _labels(resource))
+    return with_metadata(
+        cluster, {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": secret_data(files)}
+    )
 
 
 def worker(resource: Import, cluster: DatabaseCluster, image: str) -> list[Object]:
     """Build the Deployment and what it needs, except its Secret. Its account reaches only that and its report."""
     name = worker_name(resource.metadata.name)
-    rules = [
-        {"apiGroups": [""], "resources": ["secrets"], "resourceNames": [name], "verbs": ["get"]},
-        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get", "patch"]},
-    ]
-    binding = {
-        "roleRef": {"apiGroup": _RBAC, "kind": "Role", "name": name},
-        "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": resource.metadata.namespace}],
-    }
+    rules = [policy_rule("", "secrets", ["get"], [name]), policy_rule("", "configmaps", ["get", "patch"], [name])]
     pod = {"labels": _labels(resource) | names.NO_MESH, "annotations": names.NO_MESH_ANNOTATIONS | names.NOT_EVICTED}
-    deployment = {
-        "replicas": 1,
-        "revisionHistoryLimit": 2,
-        # A lock in the database admits one worker at a time. `Recreate` would wait for a Pod on a lost node.
-        "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}},
-        "selector": {"matchLabels": {IMPORT_OF: resource.metadata.name}},
-        "template": with_metadata(cluster, {"metadata": pod, "spec": _pod(resource, cluster, image)}),
-    }
+    # A lock in the database admits one worker at a time.
+    spec = deployment_spec(cluster, {IMPORT_OF: resource.metadata.name}, pod, _pod(resource, cluster, image))
+    metadata = child_metadata(resource.reference, name, _labels(resource))
     objects: list[Object] = [
-        {"apiVersion": "v1", "kind": "ConfigMap"},
-        {"apiVersion": "v1", "kind": "ServiceAccount"},
-        {"apiVersion": f"{_RBAC}/v1", "kind": "Role", "rules": rules},
-        {"apiVersion": f"{_RBAC}/v1", "kind": "RoleBinding", **binding},
-        {"apiVersion": "apps/v1", "kind": "Deployment", "spec": deployment},
+        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata},
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata},
+        *bound_role(metadata, name, rules),
+        {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec},
     ]
-    return [with_metadata(cluster, {**each, "metadata": _metadata(resource)}) for each in objects]
+    return [with_metadata(cluster, each) for each in objects]
 
 
 def _labels(resource: Import) -> dict[str, str]:
@@ -67,17 +52,6 @@ def _labels(resource: Import) -> dict[str, str]:
         "app.kubernetes.io/name": "matriarch-import",
         "app.kubernetes.io/managed-by": "matriarch",
         IMPORT_OF: resource.metadata.name,
-    }
-
-
-def _metadata(resource: Import) -> Object:
-    own = resource.metadata
-    owner = {"apiVersion": resource.api_version, "kind": "Import", "name": own.name, "uid": own.uid}
-    return {
-        "name": worker_name(own.name),
-        "namespace": own.namespace,
-        "labels": _labels(resource),
-        "ownerReferences": names.owned_by(owner),
     }
 
 
@@ -89,27 +63,8 @@ def _pod(resource: Import, cluster: DatabaseCluster, image: str) -> Object:
         "imagePullPolicy": "IfNotPresent",
         "command": ["python", "-m", "matriarch.online_import.worker", resource.metadata.namespace, name],
         "resources": with_quota_limits({"requests": {"cpu": "100m", "memory": "128Mi"}}, cluster.spec, _QUOTA_MEMORY),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],  # noqa: S108 - the Pod's own volume
     }
-    inherited = cluster.spec.model_dump(by_alias=True, exclude_none=True, include={"scheduling", "image_pull_secrets"})
-    scheduling = {key: value for key, value in inherited.pop("scheduling", {}).items() if key != "spread"}
-    return {
-        **inherited,
-        **scheduling,
-        "serviceAccountName": name,
-        "enableServiceLinks": False,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [container],
-        "volumes": [{"name": "tmp", "emptyDir": {"medium": "Memory"}}],  # it holds keys
-    }
+    tmp = {"name": "tmp", "emptyDir": {"medium": "Memory"}}  # it holds keys
+    return worker_pod(cluster, container, [tmp], name)

@@ -9,14 +9,15 @@ from __future__ import annotations
 import hashlib
 import json
 
+from matriarch.api.cluster.pooler import PoolerResources
+from matriarch.api.cluster.spec import Resources
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.architecture import pin_instance
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.containers import customize_instance
+from matriarch.resources.containers import container_security, customize_instance, pod_security, secret_volume
 from matriarch.resources.metadata import with_metadata
 
 CONTAINER = "postgres"
-USER = 999
 # Seconds. This covers a switchover and the shutdown after a failed one, or a single instance's final checkpoint.
 GRACE = 90
 # Without requests, the database would be the kernel's first choice to kill.
@@ -65,14 +66,7 @@ def _spec(b: Blueprint, instance: str) -> Object:
         "subdomain": names.members_service(b.name),
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": GRACE,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": pod_security(has_data=True),
         "containers": [_container(b, instance)],
         "volumes": _volumes(b, instance),
         "affinity": _affinity(b),
@@ -134,12 +128,8 @@ def _container(b: Blueprint, instance: str) -> Object:
             "timeoutSeconds": 5,
             "failureThreshold": 3,
         },
-        "resources": container_resources(b, _DEFAULT_REQUESTS),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "resources": container_resources(b.cluster.spec.resources, _DEFAULT_REQUESTS),
+        "securityContext": container_security(),
         "volumeMounts": [
             {"name": "data", "mountPath": "/var/lib/matriarch"},
             {"name": "run", "mountPath": "/run/matriarch"},
@@ -163,8 +153,7 @@ def _from_pod(name: str, path: str) -> Object:
     return {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}
 
 
-def container_resources(b: Blueprint, default_requests: dict[str, str]) -> Object:
-    wanted = b.cluster.spec.resources
+def container_resources(wanted: Resources | PoolerResources | None, default_requests: dict[str, str]) -> Object:
     limits = dict(wanted.limits or {}) if wanted else {}
     # Kubernetes uses a limit as the request if none is set. A default request could exceed the user's limit.
     requests = {k: v for k, v in default_requests.items() if k not in limits}
@@ -178,25 +167,18 @@ def _volumes(b: Blueprint, instance: str) -> list[Object]:
         {"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "64Mi"}},
         {"name": "tmp", "emptyDir": {}},
         {"name": "shm", "emptyDir": {"medium": "Memory"}},
-        _secret("tls", names.instance_tls(instance)),
-        _secret("app", names.app_secret(b.name)),
-        _secret("superuser", names.superuser_secret(b.name), optional=True),
-        _secret("insights", names.insights_secret(b.name), optional=True),
+        secret_volume("tls", names.instance_tls(instance)),
+        secret_volume("app", names.app_secret(b.name)),
+        secret_volume("superuser", names.superuser_secret(b.name), optional=True),
+        secret_volume("insights", names.insights_secret(b.name), optional=True),
         # Optional, so that a promoted cluster can start without the credentials for its former source.
         *(
-            [_secret("source", b.defaults.replica.secret, optional=True)]
+            [secret_volume("source", b.defaults.replica.secret, optional=True)]
             if b.defaults.replica and b.defaults.replica.secret
             else []
         ),
         *archive.volumes(b),
     ]
-
-
-def _secret(volume: str, name: str, *, optional: bool = False) -> Object:
-    source: Object = {"secretName": name, "defaultMode": 0o440}
-    if optional:
-        source["optional"] = True
-    return {"name": volume, "secret": source}
 
 
 def _affinity(b: Blueprint) -> Object:

@@ -19,8 +19,9 @@ from matriarch.postgres.import_route import route_secret
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
-from matriarch.resources.containers import with_quota_limits
-from matriarch.resources.pod import USER
+from matriarch.resources.containers import container_security, pod_security, with_quota_limits
+from matriarch.resources.pod import container_resources, placement
+from matriarch.resources.rbac import bound_role, policy_rule
 from matriarch.resources.services import exposure
 
 PORT, CONTROL, PROBES = 5432, 7443, 7080
@@ -92,25 +93,13 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
 
 def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
     """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, and the route of an Import."""
-    rbac, name = "rbac.authorization.k8s.io", names.pooler(b.name)
-    rule = {
-        "apiGroups": ["discovery.k8s.io"],
-        "resources": ["endpointslices"],
-        "verbs": ["get", "list", "watch"],
-        "resourceNames": [f"{b.name}-{suffix}" for suffix in d.suffixes],
-    }
-    route = {**rule, "apiGroups": [""], "resources": ["secrets"], "resourceNames": [route_secret(b.name)]}
-    return [
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(b, name)},
-        {"apiVersion": f"{rbac}/v1", "kind": "Role", "metadata": _metadata(b, name), "rules": [rule, route]},
-        {
-            "apiVersion": f"{rbac}/v1",
-            "kind": "RoleBinding",
-            "metadata": _metadata(b, name),
-            "roleRef": {"apiGroup": rbac, "kind": "Role", "name": name},
-            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": b.namespace}],
-        },
+    name, read = names.pooler(b.name), ["get", "list", "watch"]
+    rules = [
+        policy_rule("discovery.k8s.io", "endpointslices", read, [f"{b.name}-{suffix}" for suffix in d.suffixes]),
+        policy_rule("", "secrets", read, [route_secret(b.name)]),
     ]
+    account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(b, name)}
+    return [account, *bound_role(_metadata(b, name), name, rules)]
 
 
 def _service(b: Blueprint, suffix: str) -> Object:
@@ -167,17 +156,11 @@ def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
 
 
 def _pod(b: Blueprint, suffix: str) -> Object:
-    spec: Object = {
+    return {
         "serviceAccountName": names.pooler(b.name),
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": GRACE,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": pod_security(),
         "containers": [_container(b, suffix)],
         "volumes": [
             {"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "16Mi"}},
@@ -186,18 +169,8 @@ def _pod(b: Blueprint, suffix: str) -> Object:
             {"name": "tls", "secret": {"secretName": names.pooler_tls(b.name), "defaultMode": 0o440}},
         ],
         "affinity": _affinity(b, suffix),
+        **placement(b),
     }
-    if pull := b.cluster.spec.image_pull_secrets:
-        spec["imagePullSecrets"] = [{"name": s.name} for s in pull]
-    scheduling = b.cluster.spec.scheduling
-    if scheduling is not None:
-        if scheduling.node_selector:
-            spec["nodeSelector"] = dict(scheduling.node_selector)
-        if scheduling.tolerations:
-            spec["tolerations"] = [t.model_dump(by_alias=True, exclude_none=True) for t in scheduling.tolerations]
-        if scheduling.priority_class_name:
-            spec["priorityClassName"] = scheduling.priority_class_name
-    return spec
 
 
 def _container(b: Blueprint, suffix: str) -> Object:
@@ -237,11 +210,7 @@ def _container(b: Blueprint, suffix: str) -> Object:
             "failureThreshold": 2,
         },
         "resources": _resources(b),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "volumeMounts": [
             {"name": "run", "mountPath": RUN},
             {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - an emptyDir private to this Pod
@@ -253,10 +222,7 @@ def _container(b: Blueprint, suffix: str) -> Object:
 
 def _resources(b: Blueprint) -> Object:
     asked = b.cluster.spec.pooler.resources if b.cluster.spec.pooler else None
-    limits = dict(asked.limits or {}) if asked else {}
-    requests = {k: v for k, v in _DEFAULT_REQUESTS.items() if k not in limits}
-    requests |= (asked.requests if asked else None) or {}
-    return with_quota_limits({"requests": requests, **({"limits": limits} if limits else {})}, b.cluster.spec)
+    return with_quota_limits(container_resources(asked, _DEFAULT_REQUESTS), b.cluster.spec)
 
 
 def _affinity(b: Blueprint, suffix: str) -> Object:

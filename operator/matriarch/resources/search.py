@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 from collections.abc import Mapping
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.search import SearchIndex
+from matriarch.decide.objects import child_metadata, secret_data
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Object
-from matriarch.resources.containers import with_quota_limits
+from matriarch.resources.containers import container_security, with_quota_limits
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import USER
+from matriarch.resources.worker import deployment_spec, worker_pod
 
 SEARCH_OF = "matriarch.dev/search-of"
 DELETE_INDEX = "matriarch.dev/delete-index"
@@ -30,21 +30,15 @@ def name(index: str) -> str:
 
 
 def secret(index: SearchIndex, cluster: DatabaseCluster, files: Mapping[str, str]) -> Object:
-    data = {key: base64.b64encode(value.encode()).decode() for key, value in files.items()}
+    data = secret_data(files)
     return with_metadata(cluster, {"apiVersion": "v1", "kind": "Secret", "metadata": _metadata(index), "data": data})
 
 
 def deployment(index: SearchIndex, cluster: DatabaseCluster, image: str, config: str) -> Object:
     """A change of `config` restarts the worker. It reads certificates and credentials again for each connection."""
     metadata = {"labels": _labels(index), "annotations": {names.POD_HASH: _digest(config), DELETE_INDEX: ""}}
-    spec = {
-        "replicas": 1,
-        "revisionHistoryLimit": 2,
-        # The slot admits one worker at a time. `Recreate` would wait for ever for a Pod on a lost node.
-        "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}},
-        "selector": {"matchLabels": {SEARCH_OF: index.metadata.name}},
-        "template": with_metadata(cluster, {"metadata": metadata, "spec": _pod(index, cluster, image)}),
-    }
+    # The slot admits one worker at a time.
+    spec = deployment_spec(cluster, {SEARCH_OF: index.metadata.name}, metadata, _pod(index, cluster, image))
     metadata = {**_metadata(index), "annotations": {names.POD_HASH: _digest(repr(spec))}}
     return with_metadata(cluster, {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec})
 
@@ -63,14 +57,7 @@ def _labels(index: SearchIndex) -> dict[str, str]:
 
 
 def _metadata(index: SearchIndex) -> Object:
-    own = index.metadata
-    owner = {"apiVersion": index.api_version, "kind": "SearchIndex", "name": own.name, "uid": own.uid}
-    return {
-        "name": name(own.name),
-        "namespace": own.namespace,
-        "labels": _labels(index),
-        "ownerReferences": names.owned_by(owner),
-    }
+    return child_metadata(index.reference, name(index.metadata.name), _labels(index))
 
 
 def _pod(index: SearchIndex, cluster: DatabaseCluster, image: str) -> Object:
@@ -93,33 +80,11 @@ def _pod(index: SearchIndex, cluster: DatabaseCluster, image: str) -> Object:
         "ports": [{"name": "status", "containerPort": METRICS_PORT, "protocol": "TCP"}],
         "readinessProbe": {"httpGet": {"path": "/status", "port": METRICS_PORT}, "timeoutSeconds": 5},
         "resources": with_quota_limits(resources, cluster.spec, _MEMORY),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "volumeMounts": [
             {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108 - the Pod's own volume
             *({"name": volume, "mountPath": f"{FOLDER}/{volume}", "readOnly": True} for volume in secrets),
         ],
     }
-    inherited = cluster.spec.model_dump(by_alias=True, exclude_none=True, include={"scheduling", "image_pull_secrets"})
-    scheduling = {key: value for key, value in inherited.pop("scheduling", {}).items() if key != "spread"}
-    return {
-        **inherited,
-        **scheduling,
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [container],
-        "volumes": [
-            {"name": "tmp", "emptyDir": {}},
-            *({"name": volume, "secret": {**source, "defaultMode": 0o440}} for volume, source in secrets.items()),
-        ],
-    }
+    volumes = [{"name": volume, "secret": {**source, "defaultMode": 0o440}} for volume, source in secrets.items()]
+    return worker_pod(cluster, container, [{"name": "tmp", "emptyDir": {}}, *volumes])

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from urllib.parse import quote
 
+from matriarch.decide.objects import secret_data
 from matriarch.postgres.conninfo import pgpass_field
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
@@ -86,7 +86,7 @@ def credential_data(
         }
         data["pgpass"] += login.pgpass(through)
         data["service"] += "\n" + login.service(service, through, transport)
-    return _encode(data)
+    return secret_data(data)
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,9 +144,5 @@ def _secret(
         "kind": "Secret",
         "type": "Opaque",
         "metadata": b.metadata(name, instance=instance, owned=owned),
-        "data": _encode(data),
+        "data": secret_data(data),
     }
-
-
-def _encode(data: Mapping[str, str]) -> dict[str, str]:
-    return {key: base64.b64encode(value.encode()).decode() for key, value in sorted(data.items())}

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import json
 
+from matriarch.decide.objects import secret_data
 from matriarch.decide.sqlite import report
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import litestream, monitoring, names, sqlite
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.claim import VERSION, claim
-from matriarch.resources.containers import customize_instance
+from matriarch.resources.containers import container_security, customize_instance, pod_security
 from matriarch.resources.jobs.job import claim_label, store_mounts, store_volumes
 from matriarch.resources.litestream import SidecarSettings
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import USER, container_resources, placement
+from matriarch.resources.pod import container_resources, placement
 
 CONTAINER = "sqlite"
 IDENTIFIER = "matriarch.dev/system-identifier"
@@ -53,7 +53,7 @@ def app_secret(b: Blueprint) -> Object:
     metadata = b.metadata(names.app_secret(b.name), owned=False)
     metadata["labels"] |= _NAME_LABEL
     values = {"DATABASE_URL": sqlite.DATABASE_URL, "uri": sqlite.DATABASE_URL, "path": sqlite.DATABASE_PATH}
-    data = {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}
+    data = secret_data(values)
     made = {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
     return with_metadata(b.cluster, made)
 
@@ -89,14 +89,7 @@ def _pod(b: Blueprint, sidecar: SidecarSettings | None) -> Object:
         "serviceAccountName": names.backup_account(b.name),
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": pod_security(has_data=True),
         "containers": [_container(b)],
         "volumes": [{"name": "tmp", "emptyDir": {}}],
         **placement(b),
@@ -117,7 +110,7 @@ def _add_sidecar(made: Object, b: Blueprint, sidecar: SidecarSettings) -> None:
         "name": litestream.CONTAINER,
         "command": ["python", "-m", "matriarch.engines.sqlite.litestream.sidecar"],
         "env": [{"name": "MATRIARCH_SHIPPING", "value": sidecar.spec}],
-        "resources": container_resources(b, _SIDECAR_REQUESTS),
+        "resources": container_resources(b.cluster.spec.resources, _SIDECAR_REQUESTS),
         "volumeMounts": [*main["volumeMounts"], *store_mounts(sidecar.store_files, sidecar.claim)],
     }
     spec["containers"].append(container)
@@ -143,11 +136,7 @@ def _container(b: Blueprint) -> Object:
             "periodSeconds": 2,
             "timeoutSeconds": 2,
         },
-        "resources": container_resources(b, _REQUESTS),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "resources": container_resources(b.cluster.spec.resources, _REQUESTS),
+        "securityContext": container_security(),
         "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],  # noqa: S108 - an emptyDir private to this Pod
     }

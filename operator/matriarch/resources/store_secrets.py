@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from matriarch.api.backup.stores import (
     AzureStore,
@@ -29,6 +30,15 @@ class SecretFiles:
     secret: str
     files: Mapping[str, str]
     optional: bool = False
+
+
+def projected_volume(name: str, secrets: Iterable[SecretFiles], *, optional: bool = False) -> dict[str, Any]:
+    sources = []
+    for each in secrets:
+        items = [{"key": key, "path": path} for key, path in sorted(each.files.items())]
+        flags = {"optional": True} if optional or each.optional else {}
+        sources.append({"secret": {"name": each.secret, "items": items, **flags}})
+    return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
 
 
 def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -> tuple[SecretFiles, ...]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import asyncpg
 
+from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.sql import literal, quote
 from matriarch.search.config import Source
@@ -90,7 +91,7 @@ class Rows:
 
     async def wait_until_visible(self, transactions: Collection[int]) -> None:
         """Wait until queries see these transactions. The slot can send a commit that still waits for the quorum."""
-        deadline, pause = asyncio.get_running_loop().time() + QUERY_TIMEOUT, 0.002
+        deadline, pauses = asyncio.get_running_loop().time() + QUERY_TIMEOUT, backoffs(0.004, 0.2)
         while transactions:
             ((snapshot,),) = await self._fetch("SELECT pg_current_snapshot()::text")
             if have_ended(transactions, snapshot):
@@ -98,7 +99,7 @@ class Rows:
             if asyncio.get_running_loop().time() > deadline:
                 message = "Waiting for a transaction that is still running, or that waits for the replicas."
                 raise Unavailable(message, reason="WaitingForTransactions")
-            await asyncio.sleep(pause := min(pause * 2, 0.2))
+            await asyncio.sleep(next(pauses))
 
     async def _fetch(self, query: str) -> list[asyncpg.Record]:
         try:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import asyncpg
 
+from matriarch.common.backoff import backoff
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.sql import literal
 from matriarch.search.config import COPYING, DELETED, STARTING, STREAMING, Config, Report
@@ -49,7 +50,7 @@ class Worker:
 
     async def run(self, *, delete: bool = False) -> None:
         """Keep the index in step, or with `delete` remove it, until this task is cancelled."""
-        pause = 0.1
+        failures = 1
         while True:
             started = time.monotonic()
             try:
@@ -68,8 +69,8 @@ class Worker:
                 self._fail("ClusterUnavailable", f"The connection to {self._config.host} failed: {cause}.")
             except asyncpg.PostgresError as error:  # its message can quote a row
                 self._fail("QueryFailed", f"A query failed with {type(error).__name__}. See the primary's log.")
-            pause = 0.1 if time.monotonic() - started > 10 else min(pause * 2, LONGEST_PAUSE)
-            await asyncio.sleep(pause)
+            failures = 1 if time.monotonic() - started > 10 else failures + 1
+            await asyncio.sleep(backoff(failures, 0.1, LONGEST_PAUSE))
 
     def _fail(self, reason: str, message: str, *, stalled: bool = False) -> None:
         if message != self.report.message:

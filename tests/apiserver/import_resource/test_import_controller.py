@@ -10,8 +10,8 @@ from matriarch.controller import main  # noqa: F401 - registers the reconcilers
 from matriarch.controller.cluster import dependants
 from matriarch.controller.major_upgrade.gather import _awaited_import
 from matriarch.controller.metrics.registry import METRICS
-from matriarch.controller.online_import.holds import import_hold
 from matriarch.controller.online_import.reconcile import CLEANUP_TIMEOUT
+from matriarch.controller.operations import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any
 
 from matriarch.common.reasons import Reason
-from matriarch.controller.backup.status import parse_time
+from matriarch.decide.objects import parse_time
 from matriarch.jobs.drill_spec import DrillResult
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object

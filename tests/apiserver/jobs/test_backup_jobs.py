@@ -10,8 +10,8 @@ import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import Initializing, Invalid, WebhookUnavailable
+from matriarch.kube.listing import backups_of
 from tests.apiserver.backup_world import IMAGE, S3, SYSTEM, Dying, World, backup_result, begun, condition, failure
 from tests.apiserver.backup_world import task as task_of
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from matriarch.common.reasons import Reason
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.metrics.registry import METRICS
+from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, SYSTEM, World, condition

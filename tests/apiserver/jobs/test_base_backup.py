@@ -8,8 +8,8 @@ import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.base_backup import ATTEMPT
-from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL
 from matriarch.kube.client import Object
+from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, failure
 from tests.apiserver.recovery_world import NEW_SYSTEM, physical
 

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from matriarch.common.reasons import Reason
-from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
+from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.config import KEY
 from matriarch.resources.jobs.job import labels
 from tests.apiserver.backup_world import World, backup_result, condition, failure

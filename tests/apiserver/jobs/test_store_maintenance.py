@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.reasons import Reason
-from matriarch.controller.backup.status import parse_time
+from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest

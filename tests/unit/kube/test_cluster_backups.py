@@ -17,8 +17,8 @@ from matriarch.controller.backup.context import gather
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import from_answer
+from matriarch.kube.listing import backups_of
 
 PAGES, PAGE = 40, 500
 UNKNOWN = from_answer(400, {"message": "field label not supported: spec.cluster"}, doing="GET")

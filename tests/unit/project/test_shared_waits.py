@@ -13,21 +13,13 @@ SOURCE = PROJECT / "operator/matriarch"
 AGENT = ("agent/", "decide/ha/", "decide/instance/")
 DELAY = r"(pause|delay|backoff)"
 DOUBLING = rf"(?i){DELAY}\W* \*=? (2|1\.5)\b|min\(2 \* \S*{DELAY}|(\*\*|<<) (min)?\(?\S*(failures|attempt)"
-OWN_BACKOFF = {
-    "backup/postgresql/basebackup/parent.py",
-    "backup/postgresql/wal_archive/plan.py",
-    "decide/backup/store_maintenance.py",
-    "search/rows.py",
-    "search/worker.py",
-}
-OWN_JOB_WAIT = {"controller/backup/store_status.py", "controller/schedule/retention.py"}
 
 
 @pytest.mark.parametrize(
     ("pattern", "homes"),
     [
-        (DOUBLING, {"common/backoff.py", *OWN_BACKOFF}),
-        (r"JobState\.", {"decide/waits.py", "controller/jobs/status.py", *OWN_JOB_WAIT}),
+        (DOUBLING, {"common/backoff.py"}),
+        (r"JobState\.", {"decide/waits.py", "controller/jobs/status.py"}),
     ],
     ids=["backoff", "await_job"],
 )

@@ -219,3 +219,7 @@ class DatabaseCluster(Resource):
     @property
     def is_sqlite(self) -> bool:
         return self.spec.engine == "sqlite"
+
+    @property
+    def is_replica(self) -> bool:
+        return self.spec.replica is not None and self.spec.replica.enabled

@@ -12,19 +12,20 @@ from matriarch.api.cluster.topology import has_members
 from matriarch.common.errors import Unavailable
 from matriarch.common.units import quantity
 from matriarch.controller.autoscaling.effective import with_autoscaling
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import read_windows
 from matriarch.controller.monitor_client import Monitor, find_monitor
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import report_part
 from matriarch.decide.autoscaling import replicas, requests, volume
 from matriarch.decide.autoscaling.decision import Change, Obstacle
 from matriarch.decide.cluster.facts import Claim
 from matriarch.decide.cluster.volume_growth import size_text, unfinished_expansion
-from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.conditions import Condition
 from matriarch.decide.maintenance.window import is_open
+from matriarch.decide.objects import condition_of, parse_time, rfc3339
 from matriarch.kube.client import Object
 from matriarch.reports.forecast import FORECAST_PATH, Forecasts
 from matriarch.reports.insights import History
@@ -51,8 +52,7 @@ class _Round:
 
 def wake(env: Env, resource: Object) -> None:
     """Queue the autoscaler if the cluster has one, or had one until now."""
-    reported = any(c["type"] == CONDITION for c in (resource.get("status") or {}).get("conditions") or ())
-    if "autoscaling" in resource["spec"] or reported:
+    if "autoscaling" in resource["spec"] or condition_of(resource, CONDITION):
         env.queue.add_after(Key(KIND, resource["metadata"]["namespace"], resource["metadata"]["name"]), INTERVAL)
 
 
@@ -63,7 +63,7 @@ async def reconcile_autoscaler(key: Key, env: Env) -> float | None:
         return None
     cluster = DatabaseCluster.model_validate(with_autoscaling(resource))
     if (settings := cluster.spec.autoscaling) is None:
-        await _write(resource, {}, [], env)
+        await report_part(env, resource, MANAGER, [CONDITION], [], autoscaling=None)
         return None
     state = _Round(cluster, resource["spec"].get("instances", 1), env.now(), _in_force(resource, cluster))
     try:
@@ -74,7 +74,7 @@ async def reconcile_autoscaler(key: Key, env: Env) -> float | None:
             condition = Condition(CONDITION, "False", first.reason, " ".join(o.message for o in state.obstacles))
     except Unavailable as error:
         condition = Condition(CONDITION, "Unknown", "NoMetrics", f"{error} Autoscaling needs spec.monitoring.")
-    await _write(resource, state.status, [condition], env)
+    await report_part(env, resource, MANAGER, [CONDITION], [condition], autoscaling=state.status or None)
     for reason, message in state.events:
         await env.recorder.record(resource, reason, message, kind="Normal")
     if state.events:
@@ -207,13 +207,3 @@ async def _adjust_requests(state: _Round, history: History, env: Env, *, apply: 
 
 def _numbers(amounts: dict[str, str] | None) -> dict[str, float]:
     return {name: float(quantity(amount)) for name, amount in (amounts or {}).items()}
-
-
-async def _write(resource: Object, decided: Object, wanted: list[Condition], env: Env) -> None:
-    metadata, before = resource["metadata"], resource.get("status") or {}
-    previous = [c for c in before.get("conditions") or () if c["type"] == CONDITION]
-    own = conditions(previous, wanted, metadata["generation"], rfc3339(env.now()))
-    if own != previous or decided != (before.get("autoscaling") or {}):
-        target = {key: metadata[key] for key in ("name", "namespace")}
-        status = {"conditions": own, **({"autoscaling": decided} if decided else {})}
-        await env.kube.apply_status({"kind": "DatabaseCluster", "metadata": target, "status": status}, manager=MANAGER)

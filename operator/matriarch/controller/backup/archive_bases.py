@@ -10,22 +10,22 @@ from matriarch.controller.backup.context import BackupContext, cluster_store_loc
 from matriarch.controller.backup.store import address
 from matriarch.decide.backup.outcome import backup_defect, is_good_backup
 from matriarch.decide.backup.recoverable import current_gap
+from matriarch.decide.objects import status_of
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.kube.client import Object
-from matriarch.repository.records import status
 
 
 def find(context: BackupContext) -> Object | None:
     """Return the value of `status.backup.bases`, or None if the cluster has no archive."""
-    archive = context.defaults.wal_archive if context.defaults is not None and not context.has_members else None
+    archive = None if context.has_members else context.archive
     location = cluster_store_location(context, archive.name) if archive is not None else None
     if location is None or not location.folder:
         return None
     inspected = _inspected(context, address(location))
-    bad = {status(backup).get("id") for backup in context.own if backup_defect(backup) is not None}
+    bad = {status_of(backup).get("id") for backup in context.own if backup_defect(backup) is not None}
     bases = {base["id"]: base for base in inspected.get("bases") or () if base["id"] not in bad}
     for backup in context.own:
-        made = status(backup)
+        made = status_of(backup)
         is_new = made.get("finishedAt", "") >= inspected.get("checkedAt", "0")
         if is_good_backup(backup) and is_new and is_base(context, backup):
             end = {"finishedAt": made["finishedAt"], "timeline": made.get("timeline", 1), "lsn": made.get("lsn", "0/0")}
@@ -36,7 +36,7 @@ def find(context: BackupContext) -> Object | None:
 
 def reported_gap(context: BackupContext) -> WalGap | None:
     """Return the gap after the newest base backup that the primary reports."""
-    cluster = status(context.cluster_object or {})
+    cluster = status_of(context.cluster_object)
     return current_gap(cluster, find(context)) if "recoveryGap" in cluster else None
 
 
@@ -53,5 +53,5 @@ def why_unusable(context: BackupContext) -> str | None:
 
 
 def _inspected(context: BackupContext, place: str) -> Object:
-    stores = (status(context.cluster_object or {}).get("backup") or {}).get("stores") or ()
+    stores = (status_of(context.cluster_object).get("backup") or {}).get("stores") or ()
     return next((store.get("wal") or {} for store in stores if store.get("place") == place), {})

@@ -14,8 +14,8 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.actions import Apply, Plan
 from matriarch.decide.cluster.facts import Ref
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookUnavailable
+from matriarch.kube.listing import backups_of
 from matriarch.resources import names
 from matriarch.resources.config import KEY
 

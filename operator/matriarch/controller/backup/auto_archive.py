@@ -18,14 +18,14 @@ from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, wal_archive
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup import store as backup_store
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
 from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
 from matriarch.decide.backup.auto_archive import store as goes_to
 from matriarch.decide.jobs import check_dependencies
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.objects import annotations_of, parse_time, rfc3339, without_none
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -75,7 +75,7 @@ async def next_archive_status(
     asked, begun = wal_archive(cluster.spec), _noted(cluster)
     if begun is None and _buckets(cluster):
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
-        begun = _on_lease((lease or {}).get("metadata", {}).get("annotations") or {})
+        begun = _on_lease(annotations_of(lease))
     wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
     facts = _collect_facts(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
@@ -112,7 +112,7 @@ async def wait_for_archive(
     message = "Waiting for WAL archiving to start, so that no WAL is missing after this backup."
     if _outdated(cluster):
         message += " Pods are being replaced to enable it, which may take a few minutes."
-    return Verdict(Readiness.WORKING, "ArchiveBegins", message)
+    return Verdict.working("ArchiveBegins", message)
 
 
 def abandon_reason(cluster: DatabaseCluster) -> str:
@@ -216,9 +216,9 @@ def _status(begun: AutoArchiveState) -> dict[str, Any]:
     found = {
         "store": begun.store,
         "proven": begun.proven or None,
-        "begunAt": rfc3339(begun.since) if begun.since else None,
-        "failingSince": rfc3339(begun.failing_since) if begun.failing_since else None,
-        "gaveUpAt": rfc3339(begun.gave_up) if begun.gave_up else None,
+        "begunAt": rfc3339(begun.since),
+        "failingSince": rfc3339(begun.failing_since),
+        "gaveUpAt": rfc3339(begun.gave_up),
         "message": begun.why[:1024] or None,
     }
-    return {key: value for key, value in found.items() if value is not None}
+    return without_none(found)

@@ -15,18 +15,16 @@ from datetime import datetime
 
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished
-from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.bootstrap.state import BootstrapPhase
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
 from matriarch.decide.backup.base_backup import Attempt, next_attempt
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import annotations_of, parse_time, status_of, status_time
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
-from matriarch.repository import records
-from matriarch.resources import names
+from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.members import PARENT_LABEL, members
 
 ATTEMPT = "matriarch.dev/base-backup"
@@ -52,7 +50,7 @@ def archive_problem(context: BackupContext) -> str | None:
 
     Manual logical backups do not count as a start: a base backup without a schedule retains WAL until it is deleted.
     """
-    methods = {_method_of(b) for b in context.own if records.status(b).get("phase") == Phase.COMPLETE}
+    methods = {_method_of(b) for b in context.own if status_of(b).get("phase") == Phase.COMPLETE}
     return archive_bases.why_unusable(context) if "physical" in methods or (methods and context.schedules) else None
 
 
@@ -92,17 +90,11 @@ def backup_manifest(
     """
     store = _store(context, store)
     method = _method(context, store, method)
-    labels = {names.BACKUP_OF_LABEL: context.name}
-    if (schedule := _schedules(context, store).get(method)) is not None:
-        labels[SCHEDULE_LABEL] = schedule
     replacement = _replacement(context)
     annotations = {ATTEMPT: attempt or f"{_series(context, replacement and replacement.since)}-1"}
-    return {
-        "kind": "Backup",
-        "metadata": {"name": name, "namespace": context.namespace, "labels": labels, "annotations": annotations},
-        # A replica may not have replayed the restored data yet.
-        "spec": {"cluster": context.name, "store": store, "method": method, "target": "primary"},
-    }
+    # A replica may not have replayed the restored data yet.
+    spec = {"cluster": context.name, "store": store, "method": method, "target": "primary"}
+    return backup_resource(context.namespace, name, spec, annotations, _schedules(context, store).get(method))
 
 
 def _needs_backup(context: BackupContext, replacement: _Replacement) -> bool:
@@ -139,7 +131,7 @@ async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacem
     if any(is_good_backup(backup) and is_base(context, backup) for backup in context.own):
         return None
     cluster = await env.kube.get("DatabaseCluster", context.namespace, parent) or {}
-    status = cluster.get("status") or {}
+    status = status_of(cluster)
     is_shard = any((m["cluster"], m["role"], m["ready"]) == (context.name, "shard", True) for m in members(cluster))
     systems = {p["system"] for p in status.get("restorePoints", {}).get("latest", {}).get("positions", ())}
     is_covered = context.cluster is not None and context.cluster.status.system_identifier in systems
@@ -189,7 +181,7 @@ def _has_backups_of_replaced_data(context: BackupContext) -> bool:
     """Detect a major upgrade, or a physical in-place restore whose Restore was deleted."""
     made = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
     own = {b["metadata"]["name"] for b in context.own}
-    ended = (_time(b, "finishedAt") for b in context.backups if b["metadata"]["name"] not in own)
+    ended = (status_time(b, "finishedAt") for b in context.backups if b["metadata"]["name"] not in own)
     return made is not None and any(time is not None and time > made for time in ended)
 
 
@@ -202,20 +194,15 @@ def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Obj
         backup
         for backup in good
         if is_base(context, backup)
-        or (
-            (_time(backup, "startedAt") or since) >= since
-            and RESTORE not in (backup["metadata"].get("annotations") or {})
-        )
+        or ((status_time(backup, "startedAt") or since) >= since and RESTORE not in annotations_of(backup))
     ]
 
 
 def can_start(context: BackupContext) -> bool:
     cluster = context.cluster
-    if cluster is None or cluster.spec.backup is None or not cluster.spec.backup.stores:
+    if cluster is None or not context.stores or cluster.metadata.deletion_timestamp or cluster.is_replica:
         return False
-    status, replica = cluster.status, cluster.spec.replica
-    if cluster.metadata.deletion_timestamp or (replica and replica.enabled):
-        return False
+    status = cluster.status
     is_bootstrapping = status.bootstrap is not None and status.bootstrap.phase in (
         BootstrapPhase.RESTORING,
         BootstrapPhase.BACKING_UP,
@@ -232,10 +219,9 @@ def _store(context: BackupContext, preferred: str | None = None) -> str:
 
 
 def _method(context: BackupContext, store: str, default: str) -> str:
-    assert context.defaults is not None
     if context.is_sqlite:
         return "logical"
-    return "physical" if context.defaults.wal_archive or "physical" in _schedules(context, store) else default
+    return "physical" if context.archive or "physical" in _schedules(context, store) else default
 
 
 def _schedules(context: BackupContext, store: str) -> dict[str, str]:
@@ -257,7 +243,7 @@ def _series(context: BackupContext, cause: object) -> str:
 
 
 def _attempt(backup: Object) -> str:
-    return str((backup["metadata"].get("annotations") or {}).get(ATTEMPT) or "")
+    return str(annotations_of(backup).get(ATTEMPT) or "")
 
 
 def _method_of(resource: Object) -> str:
@@ -269,8 +255,4 @@ def _steps(restore: Object) -> dict[str, str]:
 
 
 def _failed_at(backup: Object) -> datetime | None:
-    return _time(backup, "finishedAt") if (backup.get("status") or {}).get("phase") == Phase.FAILED else None
-
-
-def _time(backup: Object, field: str) -> datetime | None:
-    return parse_time((backup.get("status") or {}).get(field))
+    return status_time(backup, "finishedAt") if status_of(backup).get("phase") == Phase.FAILED else None

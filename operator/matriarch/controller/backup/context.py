@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore
-from matriarch.api.cluster.defaults import ClusterDefaults, fill
+from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.common.units import quantity
 from matriarch.controller.backup import auto_archive, encryption_key
 from matriarch.controller.backup import store as backup_store
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.bootstrap.state import is_searching
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.major_upgrade.data_version import with_reported_version
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
-from matriarch.kube.cluster_backups import backups_of
-from matriarch.kube.errors import Conflict, Forbidden, Invalid
+from matriarch.kube.errors import Forbidden, Invalid
+from matriarch.kube.listing import backups_of
 from matriarch.repository import names, records
 from matriarch.resources.jobs.job import labels
 
@@ -72,6 +73,18 @@ class BackupContext:
         return self.cluster is not None and bool(self.cluster.spec.hibernate)
 
     @property
+    def stores(self) -> Sequence[BackupStore]:
+        return self.cluster.spec.backup.stores if self.cluster and self.cluster.spec.backup else []
+
+    @property
+    def archive(self) -> WalArchiveDefaults | None:
+        """The WAL archive, once it has started."""
+        return self.defaults.wal_archive if self.defaults is not None else None
+
+    def backup_named(self, name: str) -> Object | None:
+        return next((backup for backup in self.backups if backup["metadata"]["name"] == name), None)
+
+    @property
     def open(self) -> tuple[Object, ...]:
         """The unfinished Backups, oldest first."""
         return tuple(b for b in self.backups if not is_finished(b) and not b["metadata"].get("deletionTimestamp"))
@@ -86,14 +99,12 @@ class BackupContext:
         identifier = self.cluster.status.system_identifier if self.cluster is not None else None
         made = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
         folder = backup_store.folder(self.namespace, self.name, identifier) if identifier else None
-        return tuple(b for b in self.backups if not _of_others(b.get("status") or {}, made, folder))
+        return tuple(b for b in self.backups if not _of_others(status_of(b), made, folder))
 
     @property
     def restoring(self) -> Object | None:
         """The Restore that is replacing or loading this cluster's data."""
-        return next((r for r in self.restores if (r.get("status") or {}).get("phase") == Phase.RUNNING), None)
-
-    next_restore = restoring
+        return next((r for r in self.restores if status_of(r).get("phase") == Phase.RUNNING), None)
 
 
 async def gather(namespace: str, name: str, env: Env) -> BackupContext:
@@ -138,7 +149,7 @@ def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | N
 
 def is_pinned(backup: Object) -> bool:
     """Return whether a user pinned the Backup, which keeps both its data in the store and the resource."""
-    return (backup["metadata"].get("labels") or {}).get(PINNED_LABEL) == "true"
+    return labels_of(backup).get(PINNED_LABEL) == "true"
 
 
 def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[str, ...]:
@@ -147,12 +158,12 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
     A Restore that has not checked its backup yet only names a Backup resource, and may stay in that state for a long
     time.
     """
-    by_record = {b["metadata"]["name"]: (b.get("status") or {}).get("id") for b in backups}
+    by_record = {b["metadata"]["name"]: status_of(b).get("id") for b in backups}
     found = set()
     for restore in restores:
         if is_finished(restore):
             continue
-        if chosen := names.parse((restore.get("status") or {}).get("backupName") or ""):
+        if chosen := names.parse(status_of(restore).get("backupName") or ""):
             found.add(chosen.id)
         elif record := restore["spec"]["source"].get("backup"):
             found.add(by_record.get(record["name"]) or "")
@@ -163,7 +174,7 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
 
 def is_choosing(restore: Object, now: datetime) -> bool:
     """Return whether only the Restore's check can determine its backup, and that check may still be running."""
-    known = (restore.get("status") or {}).get("backupName") or restore["spec"]["source"].get("backup")
+    known = status_of(restore).get("backupName") or restore["spec"]["source"].get("backup")
     is_open = "undo" in restore["spec"] or not (known or _named(restore))  # an undo chooses by the transaction
     return is_open and not is_finished(restore) and now - creation_time(restore) < CHOOSES_WITHIN
 
@@ -182,11 +193,8 @@ def _named(restore: Object) -> str:
 def cluster_store_location(context: BackupContext, wanted: str | None) -> StoreLocation | None:
     """Return the location of the named store in the cluster's current spec. The default is the first store."""
     cluster, defaults = context.cluster, context.defaults
-    if cluster is None or defaults is None or cluster.spec.backup is None:
-        return None
-    stores: Iterable[BackupStore] = cluster.spec.backup.stores
-    store = next((s for s in stores if wanted in (None, s.name)), None)
-    if store is None:
+    store = next((s for s in context.stores if wanted in (None, s.name)), None)
+    if cluster is None or defaults is None or store is None:
         return None
     identifier = cluster.status.system_identifier
     return StoreLocation(
@@ -203,8 +211,7 @@ def beside_archive(context: BackupContext, place: StoreLocation | None) -> bool:
     A restore reads only one store. The folder must match too, because a cluster whose files were replaced continues in
     a new folder.
     """
-    wanted = context.defaults.wal_archive if context.defaults is not None else None
-    archive = cluster_store_location(context, wanted.name) if wanted is not None else None
+    archive = cluster_store_location(context, context.archive.name) if context.archive else None
     if place is None or archive is None or not archive.folder:
         return False
     return backup_store.address(archive) == backup_store.address(place)
@@ -233,10 +240,7 @@ async def prepare(env: Env, context: BackupContext, place: StoreLocation) -> Non
         await _grow(env, context, there, wanted)
         return
     try:
-        await env.kube.create(wanted)
-    except Conflict as e:
-        if not e.exists:
-            raise
+        await create_if_absent(env, wanted)
     except (Forbidden, Invalid) as e:  # a quota or a policy; whatever needs the claim reports it as missing
         if context.cluster_object is not None:
             message = f"Cannot create the backup store volume {wanted['metadata']['name']}: {e}"
@@ -247,7 +251,7 @@ async def _grow(env: Env, context: BackupContext, there: Object, wanted: Object)
     """Expand the claim if the spec asks for more. Kubernetes cannot shrink a claim, and resizes only bound ones."""
     name, size = wanted["metadata"]["name"], wanted["spec"]["resources"]["requests"]["storage"]
     ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()
-    bound = (there.get("status") or {}).get("phase") == "Bound"
+    bound = status_of(there).get("phase") == "Bound"
     if not ours or not bound or quantity(size) <= quantity(there["spec"]["resources"]["requests"]["storage"]):
         return
     merge = {"spec": {"resources": {"requests": {"storage": size}}}}
@@ -261,15 +265,13 @@ async def _grow(env: Env, context: BackupContext, there: Object, wanted: Object)
 
 def is_finished(backup: Object) -> bool:
     """Return whether a Backup or Restore has finished. A finished one never changes again."""
-    phase = (backup.get("status") or {}).get("phase")
+    phase = status_of(backup).get("phase")
     return phase in (Phase.COMPLETE, Phase.FAILED)
 
 
 def creation_time(backup: Object) -> datetime:
     """Return the object's creation time."""
-    time = parse_time(backup["metadata"]["creationTimestamp"])
-    assert time is not None
-    return time
+    return datetime.fromisoformat(backup["metadata"]["creationTimestamp"])
 
 
 def creation_order(backup: Object) -> tuple[datetime, str]:

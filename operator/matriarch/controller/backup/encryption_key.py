@@ -8,15 +8,14 @@ would hide it.
 from __future__ import annotations
 
 import base64
-import binascii
 import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from matriarch.common.errors import Refused
-from matriarch.controller.backup.store import StoreLocation, key_id
+from matriarch.controller.backup.store import StoreLocation, read_key
 from matriarch.decide.backup.encryption import SAVED, KeyDependency
 from matriarch.decide.jobs import JobDependency, Phase
+from matriarch.decide.objects import annotations_of, secret_data, status_of
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.repository.crypto.keys import PASSPHRASE, Kek, PassphraseKey
@@ -37,7 +36,7 @@ def generated_secret_name(cluster: str) -> str:
 def find_dependent_backup(secret: str, backups: Iterable[Object]) -> str | None:
     """Return the name of a Backup that was started with the key in this Secret, if there is one."""
     for backup in backups:
-        status = backup.get("status") or {}
+        status = status_of(backup)
         if (status.get("keySecret") or {}).get("name") == secret and status.get("backupName"):
             return str(backup["metadata"]["name"])
     return None
@@ -47,7 +46,7 @@ def needs(backups: Iterable[Object]) -> list[KeyDependency]:
     """Return the Secret that each complete, encrypted Backup depends on."""
     found = []
     for backup in backups:
-        status = backup.get("status") or {}
+        status = status_of(backup)
         secret = (status.get("keySecret") or {}).get("name")
         if secret and status.get("phase") == Phase.COMPLETE:
             found.append(KeyDependency(backup["metadata"]["name"], secret))
@@ -73,7 +72,7 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Ma
     labels_by_entry: dict[tuple[str, str], str | None] = {}
     found = set()
     for backup in backups:
-        status = backup.get("status") or {}
+        status = status_of(backup)
         ref = status.get("keySecret") or {}
         if not ref.get("name"):
             continue
@@ -100,22 +99,15 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
     if there is not None or find_dependent_backup(place.key.name, backups):
         return
     key = Kek.generate()
-    text = base64.b64encode(key.secret)
+    metadata = {
+        "name": place.key.name,
+        "namespace": namespace,
+        "labels": labels(cluster, "key"),
+        "annotations": {KEY_ID: key.id, **KEPT},
+    }
+    data = secret_data({KEY: base64.b64encode(key.secret).decode()})
     try:
-        await kube.create(
-            {
-                "apiVersion": "v1",
-                "kind": "Secret",
-                "type": "Opaque",
-                "metadata": {
-                    "name": place.key.name,
-                    "namespace": namespace,
-                    "labels": labels(cluster, "key"),
-                    "annotations": {KEY_ID: key.id, **KEPT},
-                },
-                "data": {KEY: base64.b64encode(text).decode()},
-            }
-        )
+        await kube.create({"kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data})
     except Conflict:
         return  # another controller replica created the key first
     log.info("generated encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
@@ -162,18 +154,11 @@ def report_lost_key(
 
 def fingerprint(secret: Object | None, entry: str | None) -> str | None:
     """Return the key's public id, or `passphrase` for a passphrase, which has none."""
-    return PASSPHRASE if isinstance(read_key(secret, entry), PassphraseKey) else key_id(secret, entry or KEY)
-
-
-def read_key(secret: Object | None, entry: str | None) -> Kek | None:
-    """Return the key in a Secret, or None if it is missing or invalid. This never runs a key derivation."""
-    try:
-        return Kek.parse(base64.b64decode(((secret or {}).get("data") or {})[entry or KEY]), origin="")
-    except (Refused, KeyError, binascii.Error):
+    if (key := read_key(secret, entry)) is None:
         return None
+    return PASSPHRASE if isinstance(key, PassphraseKey) else key.id
 
 
 def is_marked_saved(secret: Object | None) -> bool:
     """Return whether a user has annotated the Secret to confirm that a copy of the key is kept elsewhere."""
-    annotations = ((secret or {}).get("metadata") or {}).get("annotations") or {}
-    return str(annotations.get(SAVED, "")).lower() in ("true", "yes")
+    return annotations_of(secret).get(SAVED, "").lower() in ("true", "yes")

@@ -20,8 +20,6 @@ from matriarch.controller.backup import (
     store_maintenance,
 )
 from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, cluster_store_location, prepare
-from matriarch.controller.backup.job import SCHEDULE_LABEL
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.metrics.backup import backup_gauges
@@ -29,13 +27,16 @@ from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule import cron
 from matriarch.controller.topology.recovery.objectives import parent_facts
+from matriarch.controller.writes import report_part
 from matriarch.decide.backup import encryption
 from matriarch.decide.backup.health import OVERDUE_AFTER, HealthFacts, backup_health, newest
 from matriarch.decide.backup.outcome import backup_defect, is_good_backup, is_unrestorable
-from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import condition_of, labels_of, rfc3339, status_of, status_time, without_none
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
+from matriarch.resources.backup import SCHEDULE_LABEL
 
 MANAGER = "matriarch-backup"
 CHECK_INTERVAL = 60.0
@@ -57,9 +58,7 @@ def wake(env: Env, cluster: Object) -> None:
     """Queue a backup health check: at once if the conditions are for an older spec, otherwise within a minute."""
     metadata = cluster["metadata"]
     key = Key(OF_CLUSTER, metadata["namespace"], metadata["name"])
-    conditions = (cluster.get("status") or {}).get("conditions") or ()
-    ours = next((c for c in conditions if c.get("type") == TYPES[0]), None)
-    if ours is None or ours.get("observedGeneration") != metadata.get("generation"):
+    if condition_of(cluster, TYPES[0]).get("observedGeneration") != metadata.get("generation"):
         env.queue.add(key)
     else:
         env.queue.add_after(key, CHECK_INTERVAL)
@@ -88,22 +87,20 @@ async def report(env: Env, context: BackupContext) -> None:
         *aims.conditions,
         *tended.conditions,
     ]
-    status: dict[str, Any] = {"backup": _summary(context, keys)}
+    summary = _summary(context, keys)
     if with_data.defaults is not None and (
         begun := await auto_archive.next_archive_status(context.cluster, with_data.defaults, context.open, env)
     ):
-        status["backup"]["archive"] = begun
-    if aims.status is not None:
-        status["objectives"] = aims.status
+        summary["archive"] = begun
     if tended.stores:
-        status["backup"]["stores"] = store_keys.with_key_ids(tended.stores, keys)
+        summary["stores"] = store_keys.with_key_ids(tended.stores, keys)
     if (bases := archive_bases.find(context)) is not None:
-        status["backup"]["bases"] = bases
-    there = cluster.get("status") or {}
+        summary["bases"] = bases
+    there = status_of(cluster)
     METRICS.clusters[context.namespace, context.name] = {
         **backup_gauges(
             there,
-            status["backup"],
+            summary,
             context.backups,
             (healthy.status, healthy.reason),
             context.now,
@@ -113,20 +110,12 @@ async def report(env: Env, context: BackupContext) -> None:
     }
     if context.hibernates:  # no backup is due, so the age of the last one must not raise an alert
         METRICS.clusters[context.namespace, context.name].pop("matriarch_backup_last_success_timestamp_seconds", None)
-    ours = [c for c in there.get("conditions") or () if c.get("type") in TYPES]
-    generation = cluster["metadata"].get("generation", 0)
-    status["conditions"] = conditions(ours, wanted, generation, rfc3339(context.now))
-    same = status["backup"] == (there.get("backup") or {}) and aims.status == there.get("objectives")
-    if same and status["conditions"] == ours:
-        return
-    metadata = {"name": context.name, "namespace": context.namespace}
     try:
-        await env.kube.apply_status(
-            {"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager=MANAGER
-        )
+        if not await report_part(env, cluster, MANAGER, TYPES, wanted, backup=summary, objectives=aims.status):
+            return
     except NotFound:
         return  # the cluster was deleted meanwhile
-    if any(status["backup"].get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases")):
+    if any(summary.get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases")):
         # The first backup waits for the instances to archive, and the recovery window for its base.
         env.enqueue("DatabaseCluster", context.namespace, context.name)
     if tended.has_result:  # the conditions above do not reflect it yet
@@ -139,16 +128,16 @@ def _healthy(context: BackupContext) -> Condition:
     suspect = _newest(context, Phase.COMPLETE, suspect=True)
     defect = backup_defect(suspect) if suspect and is_unrestorable(suspect) else None
     due, broken = _due(context)
-    failure = (failed or {}).get("status") or {}
+    failure = status_of(failed)
     status, reason, message = backup_health(
         HealthFacts(
             configured=cluster_store_location(context, None) is not None,
             now=context.now,
-            last_success=_finished(complete),
-            last_failure=_finished(failed),
+            last_success=status_time(complete, "finishedAt"),
+            last_failure=status_time(failed, "finishedAt"),
             last_failure_name=failed["metadata"]["name"] if failed else "",
             last_failure_message=(failure.get("error") or {}).get("message") or "see its conditions.",
-            last_suspect=_finished(suspect),
+            last_suspect=status_time(suspect, "finishedAt"),
             last_suspect_name=suspect["metadata"]["name"] if suspect else "",
             last_suspect_failure=defect.message if defect else None,
             due=due,
@@ -189,18 +178,18 @@ def _restoring(context: BackupContext) -> list[Condition]:
 
 def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     complete, failed = _newest(context, Phase.COMPLETE), _newest(context, Phase.FAILED)
-    status = (complete or {}).get("status") or {}
+    status = status_of(complete)
     place = cluster_store_location(context, None)
-    success, failure = _finished(complete), _finished(failed)
+    success, failure = status_time(complete, "finishedAt"), status_time(failed, "finishedAt")
     found = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
         "lastBackupName": status.get("backupName"),
-        "lastSuccessAt": rfc3339(success) if success else None,
-        "lastFailureAt": rfc3339(failure) if failure else None,
+        "lastSuccessAt": rfc3339(success),
+        "lastFailureAt": rfc3339(failure),
         "store": (status.get("store") or {}).get("name"),
         "keyId": keys.ids.get(place.store.name) if place is not None else None,
     }
-    return {key: value for key, value in found.items() if value is not None}
+    return without_none(found)
 
 
 def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
@@ -211,16 +200,12 @@ def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> O
     ended = [
         b
         for b in context.own
-        if (b.get("status") or {}).get("phase") == phase
-        and _finished(b)
+        if status_of(b).get("phase") == phase
+        and status_time(b, "finishedAt")
         and (backup_defect(b) is not None) == suspect
         and run_once.detect_recreation(b) is None
     ]
-    return max(ended, key=lambda b: (str(_finished(b)), b["metadata"]["name"]), default=None)
-
-
-def _finished(backup: Object | None) -> datetime | None:
-    return parse_time(((backup or {}).get("status") or {}).get("finishedAt"))
+    return max(ended, key=lambda b: (str(status_time(b, "finishedAt")), b["metadata"]["name"]), default=None)
 
 
 def _due(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
@@ -252,11 +237,11 @@ def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
     name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
     place = cluster_store_location(context, schedule["spec"].get("store"))
     store = place.store.name if place is not None else None
-    times = [parse_time((schedule.get("status") or {}).get("lastSuccess"))]
+    times = [status_time(schedule, "lastSuccess")]
     for backup in context.backups:
-        made_by = (backup["metadata"].get("labels") or {}).get(SCHEDULE_LABEL)
-        into = ((backup.get("status") or {}).get("store") or {}).get("name")
+        made_by = labels_of(backup).get(SCHEDULE_LABEL)
+        into = (status_of(backup).get("store") or {}).get("name")
         by_hand = made_by is None and (backup["spec"].get("method") or "logical") == method and into == store
         if (by_hand or made_by == name) and is_good_backup(backup):
-            times.append(_finished(backup))
+            times.append(status_time(backup, "finishedAt"))
     return newest(times)

@@ -16,14 +16,8 @@ from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import Prefer, ServerSpec
 from matriarch.resources import names
+from matriarch.resources.backup import MIGRATION, RESTORE, SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.resources.jobs.job import PGDATA, JobTemplate, logical_memory
-
-SCHEDULE_LABEL = "matriarch.dev/schedule"
-SCHEDULED_FOR = "matriarch.dev/scheduled-for"
-RESTORE = "matriarch.dev/restore"
-"""The annotation on a safety Backup that holds the name of its Restore."""
-MIGRATION = "matriarch.dev/migration"
-"""The annotation on the Backup before a deploy that holds the name of its Migration."""
 
 
 def backup_job(

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any
 
 from matriarch.api.cluster.objectives import seconds
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.schedule.drill_status import latest
 from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
 from matriarch.decide.backup.outcome import is_good_backup, is_unrestorable
 from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import parse_time, rfc3339, status_of, status_time, without_none
 from matriarch.decide.restore import wal_gaps
 from matriarch.kube.client import Object
 
@@ -58,7 +57,7 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
         "measuredAt": rfc3339(drill.finished) if drill is not None else None,
         "schedule": drill.schedule if drill is not None else None,
     }
-    return {key: value for key, value in made.items() if value is not None}
+    return without_none(made)
 
 
 def objective_facts(context: BackupContext) -> ObjectiveFacts:
@@ -73,7 +72,7 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         now=context.now,
         rpo=seconds(asked.rpo) if asked is not None and asked.rpo else None,
         rto=seconds(asked.rto) if asked is not None and asked.rto else None,
-        covered_until=max((begun for b in good if (begun := _begun(b)) is not None), default=None),
+        covered_until=max((begun for b in good if (begun := status_time(b, "startedAt")) is not None), default=None),
         archive=has_gap or (bases is not None and bool(bases["backups"]) and bases["store"] not in lost),
         archive_works=conditions.get("ArchivingWal") == "True" and not has_gap,
         archive_waits=(archive.oldest_pending_seconds if archive is not None else None) or 0,
@@ -90,16 +89,12 @@ def _lost(context: BackupContext) -> set[str]:
 
     None of their backups count, because it is not always known which are missing, and the rest may have been altered.
     """
-    status = (context.cluster_object or {}).get("status") or {}
+    status = status_of(context.cluster_object)
     return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
 
 
-def _begun(backup: Object) -> datetime | None:
-    return parse_time(backup["status"].get("startedAt"))
-
-
 def _measured(schedule: Object) -> DrillMeasurement | None:
-    last = latest(schedule.get("status") or {}, asked="drill" in schedule["spec"])
+    last = latest(status_of(schedule), asked="drill" in schedule["spec"])
     finished = parse_time((last or {}).get("finishedAt"))
     if last is None or finished is None:
         return None

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from matriarch.controller.backup import job
 from matriarch.controller.backup.context import BackupContext, creation_time
 from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, RESTORE, Operation, find_holder
 from matriarch.kube.client import Object
+from matriarch.resources.backup import MIGRATION as MIGRATION_ANNOTATION
 
 
 def holder_of(backup: Object, context: BackupContext, operations: Sequence[Operation]) -> Operation | None:
@@ -17,6 +17,6 @@ def holder_of(backup: Object, context: BackupContext, operations: Sequence[Opera
     name, restore, parent = backup["metadata"]["name"], context.restoring, None
     if restore is not None and restore["status"].get("safetyBackup") == name:
         parent = RESTORE, restore["metadata"]["name"]
-    elif migration := (backup["metadata"].get("annotations") or {}).get(job.MIGRATION):
+    elif migration := (backup["metadata"].get("annotations") or {}).get(MIGRATION_ANNOTATION):
         parent = MIGRATION, migration
     return find_holder(Operation(BACKUP, name, creation_time(backup), parent=parent), operations)

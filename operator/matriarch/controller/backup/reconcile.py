@@ -21,11 +21,11 @@ from matriarch.controller.backup.context import (
     gather,
     prepare,
 )
-from matriarch.controller.backup.job import RESTORE, SCHEDULE_LABEL, backup_job
+from matriarch.controller.backup.job import backup_job
 from matriarch.controller.backup.queue import holder_of
-from matriarch.controller.backup.status import backup_status, parse_time, rfc3339
+from matriarch.controller.backup.status import backup_status
 from matriarch.controller.backup.store import StoreLocation
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
@@ -33,13 +33,16 @@ from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.topology import backups as topology_backups
+from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
 from matriarch.decide.jobs import JobDependency, Phase
+from matriarch.decide.objects import annotations_of, labels_of, parse_time, rfc3339, status_of
 from matriarch.decide.sqlite.backup import unsupported_option
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 from matriarch.repository.names import BackupName, new_id
+from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
 from matriarch.resources.jobs.job import job_name
 
 
@@ -82,7 +85,7 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
 async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> float | None:
     """Reconcile one Backup, and return the seconds until it needs another reconcile."""
     backup = await run_once.mark_started(env, backup)
-    metadata, status = backup["metadata"], backup.get("status") or {}
+    metadata, status = backup["metadata"], status_of(backup)
     place = await _place(backup, context, env)
     begun_already = bool(status.get("backupName"))
     needs: tuple[JobDependency, ...] = ()
@@ -152,7 +155,7 @@ def _facts(
     job_status: JobStatus,
     member: str | Verdict | None,
 ) -> BackupFacts:
-    metadata, status = backup["metadata"], backup.get("status") or {}
+    metadata, status = backup["metadata"], status_of(backup)
     return BackupFacts(
         name=metadata["name"],
         cluster_name=context.name,
@@ -193,30 +196,24 @@ def _cluster_facts(
 
 
 def _missing_store(backup: Object, context: BackupContext) -> Verdict:
-    stores = context.cluster.spec.backup.stores if context.cluster and context.cluster.spec.backup else []
     wanted = backup["spec"].get("store")
-    if not stores:
+    if not context.stores:
         message = (
             f"DatabaseCluster {context.name} has no backup store: set its spec.backup.stores, then create a new Backup."
         )
-        return Verdict(Readiness.STALLED, "NoStore", message)
-    known = ", ".join(store.name for store in stores)
+        return Verdict.stalled("NoStore", message)
+    known = ", ".join(store.name for store in context.stores)
     message = (
         f"DatabaseCluster {context.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
     )
-    return Verdict(Readiness.STALLED, "UnknownStore", message)
+    return Verdict.stalled("UnknownStore", message)
 
 
 async def _place(backup: Object, context: BackupContext, env: Env) -> StoreLocation | None:
     """Return the Backup's store location: the one recorded when it began, otherwise the one in the cluster's spec."""
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
-        return StoreLocation(
-            store=parsed.status.store,
-            folder=parsed.status.folder or "",
-            key=parsed.status.key_secret,
-            cluster=context.name,
-        )
+        return backup_store.location_of(parsed)
     place = cluster_store_location(context, parsed.spec.store)
     if place is not None:
         await prepare(env, context, place)
@@ -248,14 +245,12 @@ def _begin(backup: Object, context: BackupContext, place: StoreLocation) -> Mapp
     return chosen
 
 
-async def _write(env: Env, backup: Object, status: Mapping[str, Any], *, exclusive: bool) -> None:
-    if status == {k: v for k, v in (backup.get("status") or {}).items() if k in status} and not exclusive:
+async def _write(env: Env, backup: Object, status: Object, *, exclusive: bool) -> None:
+    if status == {k: v for k, v in status_of(backup).items() if k in status} and not exclusive:
         return
-    metadata = {"name": backup["metadata"]["name"], "namespace": backup["metadata"]["namespace"]}
-    if exclusive or status.get("phase") != (backup.get("status") or {}).get("phase"):
-        # The precondition keeps this status off a Backup that was deleted and recreated meanwhile.
-        metadata["resourceVersion"] = backup["metadata"]["resourceVersion"]
-    await env.kube.apply_status({"kind": "Backup", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
+    # The precondition keeps this status off a Backup that was deleted and recreated meanwhile.
+    is_guarded = exclusive or status.get("phase") != status_of(backup).get("phase")
+    await apply_status(env, backup, status, if_same="resourceVersion" if is_guarded else None)
 
 
 async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
@@ -272,9 +267,9 @@ async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
 
 def _wake(env: Env, backup: Object) -> None:
     """Queue the schedule or Restore that created this finished Backup, and the Backups that wait for it."""
-    namespace, labels = backup["metadata"]["namespace"], backup["metadata"].get("labels") or {}
+    namespace, labels = backup["metadata"]["namespace"], labels_of(backup)
     if labels.get(SCHEDULE_LABEL):
         env.enqueue("BackupSchedule", namespace, labels[SCHEDULE_LABEL])
-    if restore := (backup["metadata"].get("annotations") or {}).get(RESTORE):
+    if restore := annotations_of(backup).get(RESTORE):
         env.enqueue("Restore", namespace, restore)
     env.enqueue(OF_CLUSTER, namespace, backup["spec"]["cluster"])

@@ -8,6 +8,7 @@ from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup.context import BackupContext, cluster_store_location
 from matriarch.controller.env import Env
 from matriarch.decide.backup.backup_source import SourceCandidate, choose
+from matriarch.decide.objects import annotations_of
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
@@ -40,8 +41,7 @@ async def _store_claim(backup: Object, context: BackupContext, env: Env) -> Obje
 
 
 def node_of(claim: Object | None) -> str | None:
-    node: str | None = ((claim or {}).get("metadata", {}).get("annotations") or {}).get(_NODE)
-    return node
+    return annotations_of(claim).get(_NODE)
 
 
 def candidate(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any
 
 from matriarch.api.backup.spec import WARNING_LENGTH, WARNINGS, BackupStatus
 from matriarch.decide.backup.plan import BackupPlan
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import rfc3339, status_of, without_none
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
@@ -19,32 +20,22 @@ JOBS_OWN = ("progress",)
 """Status fields that the Job writes under its own field manager. The controller never applies them."""
 
 
-def rfc3339(time: datetime) -> str:
-    """Format a time like `2026-03-01T02:00:00Z`."""
-    return f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def parse_time(text: object) -> datetime | None:
-    """Parse a time from a status or from metadata. Return None if it is absent."""
-    return datetime.fromisoformat(text) if isinstance(text, str) and text else None
-
-
-def one_shot_conditions(
-    previous: Mapping[str, Any], phase: Phase, verdict: Verdict, generation: int, now: str, *more: Condition
-) -> list[dict[str, Any]]:
-    """Return the conditions of a Backup or Restore.
+def one_shot_status(resource: Object, phase: Phase, verdict: Verdict, now: datetime, *more: Condition) -> Object:
+    """Return the status fields that Backups and Restores share.
 
     Besides Ready, Reconciling and Stalled, a finished one gets Complete or Failed, so that `kubectl wait
     --for=condition=Complete` works.
     """
     wanted = readiness_conditions(verdict)
+    ending: Object = {"finishedAt": rfc3339(now)} if phase.over else {}
     if phase is Phase.COMPLETE:
         wanted.append(Condition("Complete", "True", verdict.reason, verdict.message))
         if verdict.reason == "Suspect":
             wanted.append(Condition("Suspect", "True", "PageChecksums", verdict.message))
     elif phase is Phase.FAILED:
         wanted.append(Condition("Failed", "True", verdict.reason, verdict.message))
-    return conditions(previous.get("conditions") or (), [*wanted, *more], generation, now)
+        ending["error"] = {"reason": verdict.reason, "message": verdict.message[:4096]}
+    return common_status(resource, phase, [*wanted, *more], now) | ending
 
 
 def backup_status(
@@ -57,33 +48,20 @@ def backup_status(
     report: result.Result | None,
 ) -> dict[str, Any]:
     """Return the whole status that the controller applies. `begun` holds the fields chosen when the backup begins."""
-    previous = backup.get("status") or {}
-    generation = backup["metadata"].get("generation", 0)
-    status = {key: value for key, value in previous.items() if key not in JOBS_OWN}
-    status |= begun
-    status |= {
-        "observedGeneration": generation,
-        "phase": str(plan.phase),
-        "conditions": one_shot_conditions(previous, plan.phase, plan.verdict, generation, rfc3339(now)),
-    }
+    status = {key: value for key, value in status_of(backup).items() if key not in JOBS_OWN}
+    status |= {**begun, **one_shot_status(backup, plan.phase, plan.verdict, now)}
     if plan.jobs_made:
         status["attempt"] = plan.jobs_made
     if plan.job_seen and job is not None:
         status["job"] = job
     elif not plan.finished:
         status.pop("job", None)  # the next Job has not been observed yet
-    status.pop("lacksSince", None)
-    if plan.lacks_since is not None:
-        status["lacksSince"] = rfc3339(plan.lacks_since)
-    if plan.finished:
-        status["finishedAt"] = rfc3339(now)
+    status["lacksSince"] = rfc3339(plan.lacks_since)
     if plan.phase is Phase.COMPLETE and report is not None and report.backup is not None:
         status |= result_fields(report.backup)
         if report.warnings:
             status["warnings"] = [warning[:WARNING_LENGTH] for warning in report.warnings[:WARNINGS]]
-    if plan.phase is Phase.FAILED:
-        status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
-    return status
+    return without_none(status)
 
 
 def restored_size(status: BackupStatus) -> int:
@@ -102,8 +80,8 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
         "backupName": backup.name,
         "location": backup.location,
         "manifestSha256": backup.manifest_sha256,
-        "startedAt": _seconds(backup.started),
-        "finishedAt": _seconds(backup.finished),
+        "startedAt": rfc3339(backup.started),
+        "finishedAt": rfc3339(backup.finished),
         "sizeBytes": backup.size,
         "storedBytes": backup.stored_size,
         "sha256": backup.sha256,
@@ -121,7 +99,7 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
     }
     if is_sqlite_backup(backup.name):
         found |= dict.fromkeys(("lsn", "timeline", "postgresVersion"))
-    return {key: value for key, value in found.items() if value is not None}
+    return without_none(found)
 
 
 def _physical(found: result.PhysicalResult) -> dict[str, Any]:
@@ -132,15 +110,9 @@ def _physical(found: result.PhysicalResult) -> dict[str, Any]:
         "pagesChecked": found.pages_checked,
         "badPages": found.bad_pages,
         "type": found.type,
+        "parent": found.parent,
+        "increments": found.increments if found.parent is not None else None,
+        "fullBecause": found.full_because,
+        "wholeBytes": found.whole_size,
     }
-    if found.parent is not None:
-        fields |= {"parent": found.parent, "increments": found.increments}
-    if found.full_because is not None:
-        fields["fullBecause"] = found.full_because
-    if found.whole_size is not None:
-        fields["wholeBytes"] = found.whole_size
-    return fields
-
-
-def _seconds(text: str) -> str:
-    return rfc3339(datetime.fromisoformat(text))
+    return without_none(fields)

@@ -16,6 +16,7 @@ from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.jobs import JobDependency, check_dependencies
+from matriarch.decide.objects import labels_of, without_none
 from matriarch.kube.client import Kube, Object
 from matriarch.repository import spec as repository_spec
 from matriarch.repository.crypto.keys import Kek, PublicKey
@@ -91,6 +92,14 @@ def claim_name(place: StoreLocation) -> str:
 def spec(place: StoreLocation) -> repository_spec.StoreSpec:
     """Return the store settings for a Job's payload."""
     return _whole(place).below(place.folder)
+
+
+def restore_source(place: StoreLocation, method: str | None, backup_id: str | None) -> Object:
+    """Return the `source` of a Restore that reads from this location."""
+    bucket = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure"})
+    key = place.key.model_dump(by_alias=True, exclude_none=True) if place.key else None
+    fields = {"cluster": place.folder, "method": method, "backupId": backup_id, "keySecret": key, "asOf": place.as_of}
+    return {"store": (bucket or {"local": {"claimName": claim_name(place)}}) | without_none(fields)}
 
 
 def _whole(place: StoreLocation) -> repository_spec.StoreSpec:
@@ -232,10 +241,7 @@ async def can_decrypt(kube: Kube, namespace: str, place: StoreLocation) -> bool:
     if place.key is None:
         return True
     secret = await kube.get("Secret", namespace, place.key.name)
-    try:
-        return not isinstance(Kek.parse(_value(secret, place.key.key or KEY), origin=place.key.name), PublicKey)
-    except (MatriarchError, KeyError, binascii.Error):
-        return True
+    return not isinstance(read_key(secret, place.key.key), PublicKey)
 
 
 async def missing_prerequisite(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
@@ -247,10 +253,10 @@ async def missing_prerequisite(kube: Kube, namespace: str, place: StoreLocation,
     return missing.message if missing else ""
 
 
-def key_id(secret: Object | None, entry: str) -> str | None:
-    """Return the fingerprint of the encryption key in a Secret, or None if the key is missing or invalid."""
+def read_key(secret: Object | None, entry: str | None) -> Kek | None:
+    """Return the key in a Secret, or None if it is missing or invalid. This never runs a key derivation."""
     try:
-        return Kek.parse(_value(secret, entry), origin="").id
+        return Kek.parse(_value(secret, entry or KEY), origin="")
     except (MatriarchError, KeyError, binascii.Error):
         return None
 
@@ -284,7 +290,7 @@ def _is_a_clusters(secret: Object | None) -> bool:
 
     Such a Secret must not serve as store credentials, which are sent to the store's endpoint regardless of who runs it.
     """
-    labels = (secret or {}).get("metadata", {}).get("labels") or {}
+    labels = labels_of(secret)
     return bool(labels.get(names.CLUSTER_LABEL) or labels.get(names.BACKUP_OF_LABEL))
 
 
@@ -299,11 +305,9 @@ def _with_key_problem(need: JobDependency, entry: str, secret: Object | None) ->
     try:
         Kek.parse(_value(secret, entry), origin=f"Key {entry} of Secret {need.name}")
     except (MatriarchError, binascii.Error) as error:
-        return JobDependency(
-            kind=need.kind, name=need.name, holds=need.holds, keys=need.keys, found=need.found, problem=str(error)
-        )
+        return replace(need, problem=str(error))
     return need
 
 
 def _value(secret: Object | None, entry: str) -> bytes:
-    return base64.b64decode((secret or {}).get("data", {})[entry])
+    return base64.b64decode(((secret or {}).get("data") or {})[entry])

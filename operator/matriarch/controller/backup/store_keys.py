@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.controller.backup import encryption_key
 from matriarch.controller.backup.context import BackupContext, cluster_store_location, ensure_key
-from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.backup.store import StoreLocation, read_key
 from matriarch.controller.env import Env
 from matriarch.decide.backup import encryption
 from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
@@ -31,8 +31,7 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
     The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
     backup.
     """
-    stores = context.cluster.spec.backup.stores if context.cluster and context.cluster.spec.backup else ()
-    places = [place for store in stores if (place := cluster_store_location(context, store.name)) is not None]
+    places = [place for store in context.stores if (place := cluster_store_location(context, store.name)) is not None]
     secrets: dict[str, Object | None] = {}
     for place in places:
         if place.key is not None and place.key.name not in secrets:
@@ -51,7 +50,7 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
 def _store_key(place: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
     if place.key is None:
         return StoreKey(place.store.name, None)
-    key = encryption_key.read_key(secrets[place.key.name], place.key.key)
+    key = read_key(secrets[place.key.name], place.key.key)
     return StoreKey(place.store.name, place.key.name, key_warning(key) if key is not None else None)
 
 

@@ -19,7 +19,6 @@ from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_status
 from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_store_location
 from matriarch.controller.backup.restorability import record_inspection
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.backup.store_status import ACCEPT
 from matriarch.controller.env import Env
@@ -29,6 +28,7 @@ from matriarch.decide.backup.health import newest
 from matriarch.decide.backup.store_maintenance import LastRun, MaintenanceFacts, due
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import parse_time, rfc3339, status_of
 from matriarch.jobs import spec as job_spec
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
@@ -59,7 +59,7 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
             continue
         remembered = known.get(store.name)
         entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
-        entry = await _maintain_store(env, context, store, place, entry)
+        entry = await _maintain_store(env, context, place, entry)
         if entry.get("run"):
             found.append(entry)
     has_result = any(e["name"] in known and e.get("lookedAt") != known[e["name"]].looked_at for e in found)
@@ -67,9 +67,9 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
 
 
 async def _maintain_store(
-    env: Env, context: BackupContext, store: BackupStore, place: StoreLocation, entry: dict[str, Any]
+    env: Env, context: BackupContext, place: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
-    where = backup_store.address(place)
+    store, where = place.store, backup_store.address(place)
     if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
     entry |= {"name": store.name, "place": where}
@@ -87,7 +87,7 @@ async def _maintain_store(
         ):
             entry["error"] = lacks[:1024]
     if due(_facts(context, store, entry, here)):
-        entry = await _start(env, context, store, place, entry, here)
+        entry = await _start(env, context, place, entry, here)
     return entry
 
 
@@ -115,15 +115,14 @@ def _facts(
 
 
 def _busy(context: BackupContext) -> bool:
-    begun = any((b.get("status") or {}).get("backupName") for b in context.open)
-    passes = [(s.get("status") or {}).get("retention") or {} for s in context.schedules]
+    begun = any(status_of(b).get("backupName") for b in context.open)
+    passes = [status_of(s).get("retention") or {} for s in context.schedules]
     restoring = context.restoring is not None or context.has_live_restore
     return begun or restoring or any(p.get("after") and not p.get("finishedAt") for p in passes)
 
 
 def _archives_to(context: BackupContext, store: BackupStore) -> bool:
-    wanted = context.defaults.wal_archive if context.defaults is not None else None
-    return wanted is not None and wanted.name == store.name
+    return context.archive is not None and context.archive.name == store.name
 
 
 def _newest_stored(context: BackupContext) -> str | None:
@@ -144,20 +143,13 @@ def _complete(context: BackupContext) -> list[Backup]:
 
 
 def _where(backup: Backup) -> str:
-    status = backup.status
-    assert status.store is not None
-    return backup_store.address(
-        StoreLocation(store=status.store, folder=status.folder or "", key=None, cluster=backup.spec.cluster)
-    )
+    place = backup_store.location_of(backup)
+    assert place is not None
+    return backup_store.address(place)
 
 
 async def _start(
-    env: Env,
-    context: BackupContext,
-    store: BackupStore,
-    place: StoreLocation,
-    entry: dict[str, Any],
-    here: list[Backup],
+    env: Env, context: BackupContext, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
 ) -> dict[str, Any]:
     """Create a maintenance Job, and return the store's updated status entry.
 
@@ -168,8 +160,8 @@ async def _start(
         accepted = {"accepted": entry["lostSince"], "acceptedSequence": entry.get("sequence") or 0}
         entry = {k: v for k, v in entry.items() if k not in forgotten} | accepted
     run = int(entry.get("run") or 0) + 1
-    wanted = context.defaults.wal_archive if context.defaults is not None else None
-    archives = _archives_to(context, store) and wanted is not None
+    wanted = context.archive
+    archives = _archives_to(context, place.store)
     task = job_spec.MaintenanceTask(
         # On the first check of a location, the last archived segment may be in the previous location.
         expected=expected(entry, here, _newest_stored(context) if archives and entry.get("lookedAt") else None),
@@ -183,7 +175,7 @@ async def _start(
     assert context.cluster_object is not None
     keyed = backup_store.with_archive(place, context.cluster) if archives else place
     try:
-        name = _name(context, store.name, run)
+        name = _name(context, place.store.name, run)
         await create_job(env, job_template(env, context, keyed, task, name=name, owner=context.cluster_object))
     except REFUSALS as e:
         return store_status.failed(entry, f"Cannot create the Job: {e}", context.now)
@@ -208,7 +200,7 @@ def window_of(context: BackupContext, place: StoreLocation) -> int | None:
 
     When the archive moves, the data needed for recovery targets within the window stays in the old location.
     """
-    wanted = context.defaults.wal_archive if context.defaults is not None else None
+    wanted = context.archive
     entry = _entry(context, place)
     had = entry is not None and entry.wal is not None
     return wanted.window_days if wanted is not None and (had or beside_archive(context, place)) else None

@@ -11,15 +11,15 @@ from matriarch.api.cluster.defaults import RETENTION_DAYS, retention
 from matriarch.common.progress import size
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.schedule.cron import kept_days
 from matriarch.decide.backup.retention import DAYS_AT_LEAST
 from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict
 from matriarch.decide.conditions import Condition
-from matriarch.decide.jobs import JobState
+from matriarch.decide.objects import parse_time, rfc3339, without_none
 from matriarch.decide.restore import wal_gaps
 from matriarch.decide.restore.wal_gaps import WalGap
+from matriarch.decide.waits import WaitState
 from matriarch.jobs import result
 
 ACCEPT = "matriarch.dev/accept-store"
@@ -28,15 +28,13 @@ ACCEPT = "matriarch.dev/accept-store"
 
 def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime) -> dict[str, Any]:
     """Return the store's status entry, updated with the state of its maintenance Job."""
-    found = job_status.job
-    if found is None:
+    job, report = job_status.outcome("store check", now), job_status.report
+    if job.state is WaitState.ABSENT:
         return failed(entry, "The Job was deleted before its result was read.", now)
-    report = job_status.report
-    if found.state is JobState.ACTIVE:
-        return entry | {"error": found.waiting[:1024]} if found.waiting else entry
-    if report is None or not report.ok or report.tend is None:
-        message = report.message if report is not None else f"Job {found.name} ended without a result ({found.reason})."
-        return failed(entry, message, now)
+    if job.state is WaitState.RUNNING:
+        return entry | {"error": job.message[:1024]} if job.message else entry
+    if job.state is WaitState.FAILED or report is None or report.tend is None:
+        return failed(entry, job.message, now)
     return _succeeded(entry, report.tend, now)
 
 
@@ -88,18 +86,18 @@ def _wal(before: Mapping[str, Any], found: result.WalResult, at: str) -> dict[st
         "keptBytes": found.kept_bytes,
         "keptFrom": found.before,
         "keptFor": found.because[:256] or None,
-        "nextAt": rfc3339(datetime.fromisoformat(found.again)) if found.again else None,
+        "nextAt": rfc3339(found.again),
         "frozen": found.frozen[:1024] if found.frozen else None,
         "frozenSince": (before.get("frozenSince") or at) if found.frozen else None,
         "gaps": None if found.gaps is None else [_gap(gap) for gap in found.gaps],
         "gapsUnknown": found.unsure,
-        "oldestBackupAt": _seconds(found.oldest_backup) if found.oldest_backup else None,
+        "oldestBackupAt": rfc3339(found.oldest_backup),
         "oldestBackupSchedule": found.oldest_schedule,
     }
     deletion = {k: before[k] for k in ("deletedFiles", "deletedBytes", "deletedAt") if k in before}
     if found.deleted:
         deletion = {"deletedFiles": found.deleted, "deletedBytes": found.deleted_bytes, "deletedAt": at}
-    return {k: v for k, v in status.items() if v is not None} | deletion
+    return without_none(status) | deletion
 
 
 def _recoverable(found: result.WalResult, checked_at: str) -> dict[str, Any]:
@@ -107,28 +105,23 @@ def _recoverable(found: result.WalResult, checked_at: str) -> dict[str, Any]:
         return {}
     return {
         "checkedAt": checked_at,
-        "windows": [{"since": _seconds(since), "until": _seconds(until)} for since, until in found.windows],
+        "windows": [{"since": rfc3339(since), "until": rfc3339(until)} for since, until in found.windows],
         "bases": [
-            {"id": base.id, "finishedAt": _seconds(base.finished), "timeline": base.timeline, "lsn": base.lsn}
+            {"id": base.id, "finishedAt": rfc3339(base.finished), "timeline": base.timeline, "lsn": base.lsn}
             for base in found.bases
         ],
     }
 
 
-def _seconds(time: str) -> str:
-    return rfc3339(datetime.fromisoformat(time))
-
-
 def _gap(found: result.GapResult) -> dict[str, Any]:
-    since, until = (rfc3339(datetime.fromisoformat(t)) if t else None for t in (found.since, found.until))
-    return {"since": since, "lacking": found.lacking[:256]} | ({"until": until} if until else {})
+    return without_none({"since": rfc3339(found.since), "lacking": found.lacking[:256], "until": rfc3339(found.until)})
 
 
 def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
     found = []
     if stores:
         found.append(_intact(context.name, stores))
-    wanted = context.defaults.wal_archive if context.defaults is not None else None
+    wanted = context.archive
     if wanted is not None:
         entry = next((e for e in stores if e["name"] == wanted.name), {})
         wal = entry.get("wal") or {}

@@ -15,12 +15,20 @@ from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.api.cluster.bootstrap import BootstrapStatus
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import Restore
 from matriarch.controller.backup.base_backup import backup_manifest
-from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, creation_time, gather, is_finished
+from matriarch.controller.backup.context import (
+    OF_CLUSTER,
+    BackupContext,
+    cluster_store_location,
+    creation_time,
+    gather,
+    is_finished,
+)
+from matriarch.controller.backup.store import restore_source
 from matriarch.controller.bootstrap import search
-from matriarch.controller.bootstrap.children import child_name, restore_manifest
-from matriarch.controller.bootstrap.state import BootstrapPhase, is_requested
+from matriarch.controller.bootstrap.state import BOOTSTRAP_OF, BootstrapPhase, is_requested
 from matriarch.controller.bootstrap.status import refresh_conditions, write_status
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
@@ -31,17 +39,19 @@ from matriarch.decide.cluster.actions import Apply, CreateLease, Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import child_metadata
 from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import Step
-from matriarch.decide.restore.predecessor import BootstrapRequest, choose
+from matriarch.decide.restore.predecessor import BootstrapRequest, Choice, choose
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.kube.client import Object
 from matriarch.resources import names
 
 POLL = 2.0
 STALLED_POLL = 10.0
 READY_WAITS = timedelta(minutes=5)
 """How long `Ready` waits for the first backup. A large one must not hold up the applications that wait for `Ready`."""
-_PREPARING = Verdict(Readiness.WORKING, "SearchingStore", "Preparing to search the stores for earlier backups.")
+_PREPARING = Verdict.working("SearchingStore", "Preparing to search the stores for earlier backups.")
 
 
 async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
@@ -100,7 +110,7 @@ def _interrupted(view: ClusterView) -> Verdict | None:
         "The volumes are from a restore that did not finish, and no client has used them. To start again, run "
         f"`kubectl delete pod,pvc,lease -l {names.CLUSTER_LABEL}={view.blueprint.name}`."
     )
-    return Verdict(Readiness.STALLED, "RestoreFailed", message)
+    return Verdict.stalled("RestoreFailed", message)
 
 
 async def _read_restore(view: ClusterView, env: Env) -> Restore | None:
@@ -126,14 +136,14 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
             if stalled is None or stalled.reason != choice.reason:
                 await env.recorder.record(view.resource, choice.reason, choice.message, kind="Warning")
         elif found.running and stalled is not None and stalled.observed_generation == cluster.metadata.generation:
-            return Verdict(Readiness.STALLED, stalled.reason, stalled.message or "")  # until the new search has ended
+            return Verdict.stalled(stalled.reason, stalled.message or "")  # until the new search has ended
         return choice
     if choice is None:
         message = "No store has an earlier cluster of this name, so this one starts empty."
         await write_status(env, view.resource, BootstrapStatus(phase=BootstrapPhase.EMPTY, message=message))
         await env.recorder.record(view.resource, "NoPredecessor", message, kind="Normal")
         await search.delete_jobs(env, context, "search")
-        return Verdict(Readiness.WORKING, "Creating", message)
+        return Verdict.working("Creating", message)
     message = f"The data comes from {choice.candidate.folder} in store {choice.store}. {choice.warning}".strip()
     status = BootstrapStatus(
         phase=BootstrapPhase.SEARCHING,
@@ -148,10 +158,28 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
     try:
         await create_if_absent(env, restore_manifest(context, choice))
     except REFUSALS as error:
-        return Verdict(Readiness.STALLED, "RestoreFailed", f"Restore {status.restore} was refused: {error}")
+        return Verdict.stalled("RestoreFailed", f"Restore {status.restore} was refused: {error}")
     await env.recorder.record(view.resource, "Restoring", message, kind="Warning" if choice.warning else "Normal")
     await search.delete_jobs(env, context, "search")
-    return Verdict(Readiness.WORKING, "Restoring", message)
+    return Verdict.working("Restoring", message)
+
+
+def child_name(cluster: DatabaseCluster) -> str:
+    """Return the name of both the Restore and the Backup."""
+    return f"{cluster.name}-bootstrap-{cluster.metadata.uid.replace('-', '')[:10]}"
+
+
+def restore_manifest(context: BackupContext, choice: Choice) -> Object:
+    cluster, place, found = context.cluster, cluster_store_location(context, choice.store), choice.candidate
+    assert cluster is not None
+    assert place is not None
+    source = restore_source(replace(place, folder=found.folder), found.method, found.backup or None)
+    target = {"recoveryTarget": {"to": "latest"}} if found.method == "physical" else {}
+    return {
+        "kind": "Restore",
+        "metadata": child_metadata(cluster.reference, child_name(cluster), {BOOTSTRAP_OF: cluster.metadata.uid}),
+        "spec": {"source": source, "target": {"cluster": cluster.name}, **target},
+    }
 
 
 async def _await_check(view: ClusterView, restore: Restore, status: BootstrapStatus, env: Env) -> Verdict:
@@ -159,7 +187,7 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
     namespace, name = view.blueprint.namespace, restore.metadata.name
     if (error := restore.status.error) is not None:
         message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete restore {name}`."
-        return Verdict(Readiness.STALLED, "RestoreFailed", message)
+        return Verdict.stalled("RestoreFailed", message)
     if restore.status.step == Step.CREATE:
         known = restore.status.checked.preloaded_for if restore.status.checked else None
         notes = {PRELOADED_FOR: known or PRELOADED_FOR_UNKNOWN}
@@ -167,7 +195,7 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
         await search.run_jobs(env, await gather(namespace, view.blueprint.name, env), "record")
         change = {"phase": BootstrapPhase.RESTORING, "restore_uid": restore.metadata.uid}
         await write_status(env, view.resource, status.model_copy(update=change))
-    return Verdict(Readiness.WORKING, "Restoring", f"Restore {name} is checking the backup. {status.message}")
+    return Verdict.working("Restoring", f"Restore {name} is checking the backup. {status.message}")
 
 
 async def _await_restore(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
@@ -185,7 +213,7 @@ async def _await_restore(view: ClusterView, plan: Plan, status: BootstrapStatus,
             "The cluster has no data and refuses clients. To try again, delete this DatabaseCluster and apply it "
             f"again. Restore {status.restore} {f'failed: {error.message}' if error else 'was deleted.'}"
         )
-        return replace(plan, verdict=Verdict(Readiness.STALLED, "RestoreFailed", message))
+        return replace(plan, verdict=Verdict.stalled("RestoreFailed", message))
     if ended:
         await write_status(env, view.resource, status := _with_result(status, restore))
         if status.not_restored:
@@ -209,7 +237,7 @@ async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, 
     if context.cluster is None:
         return plan
     waiting = _not_ready(plan, "FirstBackup", f"The data is restored; waiting for its first Backup, {name}.")
-    backup = next((each for each in context.backups if each["metadata"]["name"] == name), None)
+    backup = context.backup_named(name)
     warning = ""
     if backup is None:
         try:
@@ -230,5 +258,5 @@ async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, 
 
 
 def _not_ready(plan: Plan, reason: str, message: str) -> Plan:
-    verdict = Verdict(Readiness.WORKING, reason, message) if plan.verdict.standing is Readiness.READY else plan.verdict
+    verdict = Verdict.working(reason, message) if plan.verdict.standing is Readiness.READY else plan.verdict
     return replace(plan, verdict=verdict, requeue=min(plan.requeue, POLL))

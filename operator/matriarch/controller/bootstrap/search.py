@@ -10,16 +10,16 @@ from typing import Literal
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext, cluster_store_location
 from matriarch.controller.backup.encryption_key import generated_secret_name
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.jobs.template import image, job_template
 from matriarch.decide.jobs import check_dependencies
+from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.restore.predecessor import SearchResult
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.decide.waits import WaitState, await_job
+from matriarch.decide.waits import WaitState
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -66,7 +66,7 @@ async def delete_jobs(env: Env, context: BackupContext, action: Action) -> None:
 async def repeat_old_searches(env: Env, context: BackupContext) -> None:
     """Delete the search Jobs that ended a while ago, so that a repaired store is noticed."""
     for job in await _jobs(env, context, "search"):
-        for condition in (job.get("status") or {}).get("conditions") or ():
+        for condition in status_of(job).get("conditions") or ():
             ended = parse_time(condition.get("lastTransitionTime"))
             if condition["type"] in ("Complete", "Failed") and ended and context.now - ended > REPEAT_AFTER:
                 await _delete(env, job)
@@ -74,8 +74,8 @@ async def repeat_old_searches(env: Env, context: BackupContext) -> None:
 
 async def _locations(env: Env, context: BackupContext, action: Action) -> list[StoreLocation]:
     """Return the root of each store that may hold earlier backups."""
-    settings, found = context.cluster.spec.backup if context.cluster else None, []
-    for each in settings.stores if settings else ():
+    found = []
+    for each in context.stores:
         place = cluster_store_location(context, each.name)
         assert place is not None
         if each.local is not None and (each.local.claim_name is None or action == "list"):
@@ -121,20 +121,17 @@ async def _run_job(
         # `spec.image` may be older than this kind of Job, which needs nothing from it.
         await create_job(env, replace(template, image=image(env, None)))
     except REFUSALS as error:
-        return Verdict(Readiness.STALLED, "JobRefused", f"Job {name} was refused: {error}"), False
+        return Verdict.stalled("JobRefused", f"Job {name} was refused: {error}"), False
     return _outcome(name, status, context.now), True
 
 
 def _outcome(name: str, status: JobStatus, now: datetime) -> SearchResult | Verdict:
-    report, job = (
-        status.report,
-        await_job(status.job, status.result, "search", now, start_within=None, needs_result=True),
-    )
+    report, job = status.report, status.outcome("search", now)
     if report is not None:  # a failed attempt is shown at once, although Kubernetes may retry it
-        return report.predecessor or Verdict(Readiness.STALLED, report.reason, report.message)
+        return report.predecessor or Verdict.stalled(report.reason, report.message)
     if job.state is WaitState.FAILED:
-        return Verdict(Readiness.STALLED, job.reason, job.message)
-    return Verdict(Readiness.WORKING, "SearchingStore", job.message or f"Job {name} is searching for earlier backups.")
+        return Verdict.stalled(job.reason, job.message)
+    return Verdict.working("SearchingStore", job.message or f"Job {name} is searching for earlier backups.")
 
 
 async def _jobs(env: Env, context: BackupContext, action: Action) -> list[Object]:

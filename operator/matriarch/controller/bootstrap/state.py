@@ -27,7 +27,7 @@ class BootstrapPhase(StrEnum):
 def is_requested(cluster: DatabaseCluster) -> bool:
     """Return whether the spec sets `fromStore`. A replica cluster gets its data from its source instead."""
     spec = cluster.spec
-    return bool(spec.bootstrap and spec.bootstrap.from_store) and not (spec.replica and spec.replica.enabled)
+    return bool(spec.bootstrap and spec.bootstrap.from_store) and not cluster.is_replica
 
 
 def is_searching(cluster: DatabaseCluster) -> bool:

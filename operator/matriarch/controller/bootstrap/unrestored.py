@@ -18,6 +18,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import annotations_of, condition_of, status_of
 from matriarch.decide.restore.predecessor import Choice, merge
 from matriarch.kube.client import Object
 from matriarch.resources.members import PARENT_LABEL
@@ -31,16 +32,12 @@ _POLL = 30.0  # seconds; the end of a Job also causes a reconcile
 
 
 def wake(env: Env, cluster: Object) -> None:
-    if _is_reported(cluster) or _needs_check(cluster, env.now()):
+    if condition_of(cluster, CONDITION) or _needs_check(cluster, env.now()):
         env.queue.add_after(Key(KIND, cluster["metadata"]["namespace"], cluster["metadata"]["name"]), 1.0)
 
 
-def _is_reported(cluster: Object) -> bool:
-    return any(c["type"] == CONDITION for c in (cluster.get("status") or {}).get("conditions") or ())
-
-
 def _needs_check(cluster: Object, now: datetime) -> bool:
-    metadata, spec, status = cluster["metadata"], cluster["spec"], cluster.get("status") or {}
+    metadata, spec, status = cluster["metadata"], cluster["spec"], status_of(cluster)
     return (
         bool(spec.get("backup") and status.get("systemIdentifier"))
         and (status.get("bootstrap") or {}).get("phase") in (None, BootstrapPhase.SEARCHING)  # the option was removed
@@ -57,7 +54,7 @@ async def check_for_predecessor(key: Key, env: Env) -> float | None:
     cluster, status = context.cluster_object, BootstrapStatus(phase=BootstrapPhase.NOT_REQUESTED)
     if cluster is None or cluster["metadata"].get("deletionTimestamp"):
         return None
-    if _is_reported(cluster):
+    if condition_of(cluster, CONDITION):
         if _is_resolved(cluster, context):
             await write_status(env, cluster, status)
         return None
@@ -81,12 +78,12 @@ async def check_for_predecessor(key: Key, env: Env) -> float | None:
 def _is_resolved(cluster: Object, context: BackupContext) -> bool:
     """Return whether the user has dismissed the finding, or has restored a backup from before this cluster."""
     for restore in context.restores:
-        status = restore.get("status") or {}
+        status = status_of(restore)
         taken = (status.get("checked") or {}).get("takenAt") or ""
         is_done = status.get("phase") == Phase.COMPLETE and status.get("targetUid") == cluster["metadata"]["uid"]
         if is_done and taken <= cluster["metadata"]["creationTimestamp"]:
             return True
-    return (cluster["metadata"].get("annotations") or {}).get(IGNORE) == "true"
+    return annotations_of(cluster).get(IGNORE) == "true"
 
 
 def _advice(context: BackupContext, found: list[Choice]) -> str:

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.pki import new_password
-from matriarch.controller.agent_client import AgentTimeout
+from matriarch.controller.agent_client import AgentCredentials, AgentTimeout
 from matriarch.controller.cluster import quota
 from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.claims import delete_claim
@@ -59,6 +59,7 @@ from matriarch.decide.cluster.facts import Ref, SavedState
 from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.ha import lease_changes, lease_codec
 from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.objects import labels_of
 from matriarch.decide.replica_cluster import following
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid
@@ -285,7 +286,7 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
     """
     for secret in (names.app_secret(cluster), names.superuser_secret(cluster), names.authority(cluster)):
         there = await env.kube.get("Secret", namespace, secret)
-        if there is not None and (there["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster:
+        if there is not None and labels_of(there).get(names.CLUSTER_LABEL) == cluster:
             await env.kube.delete("Secret", namespace, secret, uid=there["metadata"]["uid"])
 
 
@@ -317,11 +318,8 @@ async def _own(instance: str, view: ClusterView, env: Env) -> None:
 
 
 async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool) -> None:
-    agent_credentials, ip = view.agent_credentials, _address(view, instance)
-    if agent_credentials is None or not ip:
-        raise Unavailable(f"{instance} has no address")
     try:
-        await env.agents.restart(agent_credentials, instance, ip, in_place=in_place)
+        await env.agents.restart(*_agent(view, instance), in_place=in_place)
     except Refused as e:
         message = f"{instance} did not restart: {e}"
         await env.recorder.record(view.resource, "RestartRefused", message, kind="Warning")
@@ -330,23 +328,17 @@ async def _restart(instance: str, view: ClusterView, env: Env, *, in_place: bool
 
 
 async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    agent_credentials, ip = view.agent_credentials, _address(view, action.holder)
-    problem: Exception
     try:
-        if agent_credentials is None or not ip:
-            raise Unavailable(f"{action.holder} has no address")
-        await env.agents.switchover(agent_credentials, action.holder, ip, action.to)
+        await env.agents.switchover(*_agent(view, action.holder), action.to)
     except AgentTimeout:  # the switchover may have started; later reconciles see it in the Lease
         return memory
     except (Refused, Unavailable) as e:
-        problem = e
-    else:
-        message = f"Switching over from {action.holder} to {action.to} ({action.why})."
-        await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
-        return memory
-    text = f"Switchover to {action.to} ({action.why}) did not start: {problem}"
-    await env.recorder.record(view.resource, "SwitchoverRefused", text, kind="Warning")
-    return _aborted(memory, problem, view)
+        text = f"Switchover to {action.to} ({action.why}) did not start: {e}"
+        await env.recorder.record(view.resource, "SwitchoverRefused", text, kind="Warning")
+        return _aborted(memory, e, view)
+    message = f"Switching over from {action.holder} to {action.to} ({action.why})."
+    await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
+    return memory
 
 
 def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> SavedState:
@@ -356,11 +348,8 @@ def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> Saved
 
 
 async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
-    agent_credentials, ip = view.agent_credentials, _address(view, action.to)
     try:
-        if agent_credentials is None or not ip:
-            raise Unavailable(f"{action.to} has no address")
-        await env.agents.take_over(agent_credentials, action.to, ip, action.epoch)
+        await env.agents.take_over(*_agent(view, action.to), action.epoch)
     except AgentTimeout:  # the takeover may have happened; later reconciles see it in the Lease
         return memory
     except (Refused, Unavailable) as e:
@@ -373,6 +362,9 @@ async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: Save
     return memory
 
 
-def _address(view: ClusterView, instance: str) -> str:
-    found = view.facts.get(instance)
-    return found.pod.ip if found is not None and found.pod is not None else ""
+def _agent(view: ClusterView, instance: str) -> tuple[AgentCredentials, str, str]:
+    """Return the credentials, name and address for a call to an instance's agent. Raises Unavailable."""
+    found, agent_credentials = view.facts.get(instance), view.agent_credentials
+    if agent_credentials is None or found is None or found.pod is None or not found.pod.ip:
+        raise Unavailable(f"{instance} has no address")
+    return agent_credentials, instance, found.pod.ip

@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from matriarch.common.errors import MatriarchError
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -27,8 +28,7 @@ async def delete_claim(namespace: str, cluster: str, name: str, uid: str, env: E
     with suppress(MatriarchError):  # on failure, the claim stays until the Jobs expire as usual
         for job in await env.kube.list("Job", namespace, {names.BACKUP_OF_LABEL: cluster}):
             if _mounts(job, name) and job["spec"].get("ttlSecondsAfterFinished", math.inf) > _READ_WITHIN:
-                shorter = {"spec": {"ttlSecondsAfterFinished": _READ_WITHIN}}
-                await env.kube.patch("Job", namespace, job["metadata"]["name"], shorter)
+                await expire_soon(env, job, _READ_WITHIN)
 
 
 def _mounts(job: Object, claim: str) -> bool:

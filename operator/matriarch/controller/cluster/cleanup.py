@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
 
 from matriarch.controller.cluster.actions import delete_kept_secrets
 from matriarch.controller.cluster.claims import delete_claim
@@ -19,6 +18,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.sqlite.cleanup import sweep_volume
 from matriarch.decide.ha import lease_codec
+from matriarch.decide.objects import annotations_of, labels_of
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -38,7 +38,7 @@ async def sweep(key: Key, env: Env) -> float | None:
         env.kube.list("PersistentVolumeClaim", key.namespace, {**labels, names.INSTANCE_LABEL: ""}),
         env.kube.get("Lease", key.namespace, key.name),
     )
-    if lease is not None and (lease["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) != key.name:
+    if lease is not None and labels_of(lease).get(names.CLUSTER_LABEL) != key.name:
         lease = None  # a foreign Lease that happens to have this name
     erase = is_to_be_erased(claims, lease)
     for pod in pods:
@@ -68,7 +68,7 @@ def is_to_be_erased(claims: list[Object], lease: Object | None) -> bool:
     The data is also kept if the Lease is missing or was restored from a copy. In that case the claims were restored
     too, ahead of the resource that they belong to.
     """
-    if lease is None or _notes(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
+    if lease is None or annotations_of(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
         return False
     return _policies([*claims, lease]) == {"Delete"}
 
@@ -78,7 +78,7 @@ def _never_began(lease: Object | None) -> bool:
 
     A copied Lease proves nothing, because claims may be restored from a copy ahead of their resource.
     """
-    if lease is None or _notes(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
+    if lease is None or annotations_of(lease).get(names.POLICY_OF) != lease["metadata"]["uid"]:
         return False
     try:
         state = lease_codec.from_manifest(lease).state
@@ -88,15 +88,11 @@ def _never_began(lease: Object | None) -> bool:
 
 
 def _policies(witnesses: list[Object]) -> set[str | None]:
-    return {_notes(w).get(names.DELETION_POLICY) for w in witnesses}
-
-
-def _notes(witness: Object) -> Mapping[str, str]:
-    return witness["metadata"].get("annotations") or {}
+    return {annotations_of(w).get(names.DELETION_POLICY) for w in witnesses}
 
 
 async def _erase(key: Key, env: Env, pods: list[Object], claims: list[Object], lease: Object | None) -> float | None:
-    if lease is not None and ERASING not in (lease["metadata"].get("annotations") or {}):
+    if lease is not None and ERASING not in annotations_of(lease):
         mark = {"metadata": {"annotations": {ERASING: "true"}, "resourceVersion": lease["metadata"]["resourceVersion"]}}
         await env.kube.patch("Lease", key.namespace, key.name, mark)
     for claim in claims:

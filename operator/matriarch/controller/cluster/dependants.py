@@ -8,16 +8,17 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.env import Env
-from matriarch.controller.online_import.holds import list_imports
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import report_part
 from matriarch.decide.cluster.dependants import maintenance_fault, merge_faults, protection_fault
-from matriarch.decide.conditions import Condition, conditions
+from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import condition_of
 from matriarch.decide.online_import import holds
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
+from matriarch.kube.listing import list_if_installed
 
 KIND = "DependantsOfCluster"
 MANAGER = "matriarch-dependants"
@@ -38,7 +39,7 @@ def notify(env: Env, dependant: Object, new_status: Object) -> None:
 
 def wake(env: Env, cluster: Object) -> None:
     """Resume polling after a restart of the controller."""
-    if _reported(cluster):
+    if any(condition_of(cluster, kind) for kind in _CONDITIONS):
         env.queue.add_after(Key(KIND, cluster["metadata"]["namespace"], cluster["metadata"]["name"]), INTERVAL)
 
 
@@ -52,16 +53,6 @@ async def reconcile_dependants(key: Key, env: Env) -> float | None:
         with suppress(NotFound):  # the kind's CRD is not installed
             own = [each for each in await env.kube.list(kind, key.namespace) if each["spec"]["cluster"] == key.name]
             faults += merge_faults(filter(None, map(find_fault, own)))
-    faults += holds.cluster_condition(await list_imports(env, key.namespace), key.name)
-    previous = _reported(cluster)
-    desired = conditions(previous, faults, cluster["metadata"]["generation"], rfc3339(env.now()))
-    if desired != previous:
-        target = {"name": key.name, "namespace": key.namespace}
-        update = {"kind": "DatabaseCluster", "metadata": target, "status": {"conditions": desired}}
-        await env.kube.apply_status(update, manager=MANAGER)
+    faults += holds.cluster_condition(await list_if_installed(env.kube, "Import", key.namespace), key.name)
+    await report_part(env, cluster, MANAGER, _CONDITIONS, faults)
     return INTERVAL if faults else None
-
-
-def _reported(cluster: Object) -> list[Object]:
-    stored = (cluster.get("status") or {}).get("conditions") or ()
-    return [each for kind in _CONDITIONS for each in stored if each["type"] == kind]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, Literal
 
@@ -25,6 +25,7 @@ from matriarch.decide.cluster.facts import (
 )
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_codec import decode
+from matriarch.decide.objects import annotations_of, parse_time, status_of
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources import names
 from matriarch.resources.claim import VERSION
@@ -50,7 +51,7 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
     (`agent/status.py`). Such a replica counts as ready here. Since when is unknown, because the Pod's condition changed
     when cloning began.
     """
-    metadata, status = obj["metadata"], obj.get("status") or {}
+    metadata, status = obj["metadata"], status_of(obj)
     annotations = metadata.get("annotations") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
     own = own_container(status, container)
@@ -71,13 +72,13 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
         # ready, or if only the agent reports readiness.
         ready_changed=None
         if serves or others_unready
-        else parse_timestamp((conditions.get("Ready") or {}).get("lastTransitionTime")),
-        created=parse_timestamp(metadata.get("creationTimestamp")),
+        else parse_time((conditions.get("Ready") or {}).get("lastTransitionTime")),
+        created=parse_time(metadata.get("creationTimestamp")),
         node=obj["spec"].get("nodeName") or "",
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
         killed=_waits_after_a_kill(own),
-        oom_killed_at=parse_timestamp(ended.get("finishedAt")) if ended.get("reason") == "OOMKilled" else None,
+        oom_killed_at=parse_time(ended.get("finishedAt")) if ended.get("reason") == "OOMKilled" else None,
         cpu_limit=str(((own_spec.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
     )
 
@@ -90,8 +91,8 @@ def locked_out(pod: Object, account: Object | None, answer: Object | None, now: 
     """
     if answer is not None and answer.get("api_away") is False:
         return False
-    made = parse_timestamp(account["metadata"].get("creationTimestamp")) if account is not None else None
-    began = parse_timestamp(pod["metadata"].get("creationTimestamp"))
+    made = parse_time(account["metadata"].get("creationTimestamp")) if account is not None else None
+    began = parse_time(pod["metadata"].get("creationTimestamp"))
     return made is not None and began is not None and began < made and now - made < TOKEN_RENEWED
 
 
@@ -135,7 +136,7 @@ def _waiting(state: Object, scheduled: Object) -> str:
 
 def claim(obj: Object) -> Claim:
     """Return the facts of a PersistentVolumeClaim."""
-    metadata, status = obj["metadata"], obj.get("status") or {}
+    metadata, status = obj["metadata"], status_of(obj)
     capacity = (status.get("capacity") or {}).get("storage")
     states = [c["type"] for c in status.get("conditions") or () if c.get("status") == "True"]
     states.append((status.get("allocatedResourceStatuses") or {}).get("storage", ""))
@@ -167,17 +168,17 @@ def never_provisioned(claim: Object) -> bool:
     """
     spec = claim["spec"]
     brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
-    pending = (claim.get("status") or {}).get("phase") == "Pending"
+    pending = status_of(claim).get("phase") == "Pending"
     return pending and not brings and "deletionTimestamp" not in claim["metadata"]
 
 
 def is_sqlite_claim(obj: Object) -> bool:
-    return bool((obj["metadata"].get("annotations") or {}).get(names.ENGINE) == "sqlite")
+    return bool(annotations_of(obj).get(names.ENGINE) == "sqlite")
 
 
 def pooler(obj: Object) -> Pooler:
     """Return the facts of a pooler's Deployment."""
-    status = obj.get("status") or {}
+    status = status_of(obj)
     seen = status.get("observedGeneration") == obj["metadata"].get("generation")
     failures = (c for c in status.get("conditions") or () if (c["type"], c["status"]) == ("ReplicaFailure", "True"))
     return Pooler(
@@ -207,7 +208,7 @@ def agent(answer: Object) -> Agent:
         streaming=bool(answer.get("streaming")),
         to_replay=int(answer.get("lag_bytes") or 0),
         outdated=str(answer.get("outdated") or ""),
-        starved_since=parse_timestamp(answer.get("starved_since")),
+        starved_since=parse_time(answer.get("starved_since")),
         lsn=parse_lsn(answer.get("lsn") or "0/0"),
         replayed_lsn=parse_lsn(answer.get("replayed_lsn") or "0/0"),
         lag_seconds=float(answer.get("lag_seconds") or 0.0),
@@ -262,7 +263,7 @@ def _site(report: Object | None) -> Site | None:
     return Site(
         streaming=bool(report.get("streaming")),
         replays=bool(report.get("replays")),
-        last_commit=parse_timestamp(report.get("last_commit")),
+        last_commit=parse_time(report.get("last_commit")),
         problem=str(report.get("problem") or ""),
         promotion=_PROMOTIONS.get(str(report.get("promotion") or "")),
         message=str(report.get("message") or ""),
@@ -282,7 +283,7 @@ def parse_saved_state(status: Object) -> SavedState:
     rollout, hibernation = status.get("rollout") or {}, status.get("hibernation")
     conditions = {c.get("type"): c for c in status.get("conditions") or ()}
     ready, available = conditions.get("Ready") or {}, conditions.get("Available") or {}
-    started = parse_timestamp(last.get("startedAt"))
+    started = parse_time(last.get("startedAt"))
     switchover = None
     if last.get("to") and started is not None:
         switchover = Switchover(
@@ -291,7 +292,7 @@ def parse_saved_state(status: Object) -> SavedState:
             started=started,
             why=last.get("why") or "",
             message=last.get("message") or "",
-            finished=parse_timestamp(last.get("finishedAt")),
+            finished=parse_time(last.get("finishedAt")),
         )
     return SavedState(
         primary_handled=handled.get("primary"),
@@ -301,25 +302,15 @@ def parse_saved_state(status: Object) -> SavedState:
         system_identifier=status.get("systemIdentifier") or "",
         holder=(status.get("leadership") or {}).get("holder"),
         failover_cause=status.get("lastFailoverCause") or "",
-        failed_over=parse_timestamp(status.get("lastFailoverAt")),
-        not_ready_since=parse_timestamp(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
-        down_since=parse_timestamp(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
+        failed_over=parse_time(status.get("lastFailoverAt")),
+        not_ready_since=parse_time(ready.get("lastTransitionTime")) if ready.get("status") == "False" else None,
+        down_since=parse_time(available.get("lastTransitionTime")) if available.get("status") == "False" else None,
         # Older operator versions did not write this field. Treat the generation that they observed as rolled out.
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
-        updating_since=parse_timestamp(rollout.get("beganAt")),
-        holding_since=parse_timestamp(rollout.get("holdingSince")),
+        updating_since=parse_time(rollout.get("beganAt")),
+        holding_since=parse_time(rollout.get("holdingSince")),
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
         hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))
         if hibernation
         else None,
     )
-
-
-def parse_timestamp(text: str | None) -> datetime | None:
-    """Parse an RFC 3339 time as Kubernetes writes it."""
-    return datetime.fromisoformat(text) if text else None
-
-
-def timestamp(at: datetime | None) -> str | None:
-    """Format a time as RFC 3339, in whole seconds."""
-    return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if at is not None else None

@@ -56,6 +56,7 @@ from matriarch.decide.cluster.certificates import plan_certificates
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.decide.ha.lease_recovery import is_behind
+from matriarch.decide.objects import annotations_of
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources import archive, names
@@ -153,7 +154,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     refused = [] if accepted else [*refusals(cluster), *version_conflicts(resource, cluster)]
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
-    defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), _notes(lease))
+    defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), annotations_of(lease))
     image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
     if not image:
         known = ", ".join(sorted(env.settings.postgres_images))
@@ -199,7 +200,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         instances=instances,
         lease=view.lease.state if view.lease is not None else None,
         lease_problem=problem,
-        erasing=ERASING in _notes(lease),
+        erasing=ERASING in annotations_of(lease),
         refusals=tuple(refused),
         missing=tuple(
             ref
@@ -224,7 +225,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
         tried_by=env.trials.tried_by(key, view.blueprint.image, view.now),
         policy_noted=lease is None
-        or _notes(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
+        or annotations_of(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
         passwords=without,
         kept_passwords=tuple(s for s in without if passwords.saved_password(view, s)),
         passwords_changed=bool(passwords.pending_changes(view, taken)),
@@ -241,10 +242,6 @@ async def _pooler_pods(b: Blueprint, env: Env) -> tuple[str, ...]:
         return ()
     pods = await env.kube.list("Pod", b.namespace, names.pooler_selector(b.name, ""))  # of both Services
     return tuple(sorted(pod["metadata"]["name"] for pod in pods))
-
-
-def _notes(lease: Object | None) -> Mapping[str, str]:
-    return (lease["metadata"].get("annotations") or {}) if lease is not None else {}
 
 
 def _store_lease(lease: Object | None, view: ClusterView) -> str:

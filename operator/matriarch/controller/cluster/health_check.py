@@ -167,7 +167,7 @@ def _decide_again(
     """Return the view, plan and status if only progress has changed. Otherwise queue a full reconcile."""
     view = _updated_view(key, settled, answers, env)
     plan, held_until = _plan(view), view.facts.restarts_held_until
-    before, wanted = view.resource["status"], status.status_of(view, plan.verdict, plan.memory)
+    before, wanted = view.resource["status"], status.desired_status(view, plan.verdict, plan.memory)
     window_opened = held_until is not None and held_until <= view.now
     if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, wanted):
         env.queue.add(key)

@@ -6,7 +6,7 @@ import logging
 from dataclasses import replace
 
 from matriarch.api.cluster.topology import has_members
-from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.errors import Corrupt, Refused
 from matriarch.controller import cache
 from matriarch.controller.autoscaling import reconcile as autoscaler
 from matriarch.controller.autoscaling.effective import with_autoscaling
@@ -34,6 +34,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import client_access
 from matriarch.controller.sqlite.reconcile import reconcile_sqlite
 from matriarch.controller.topology.reconcile import reconcile_topology
+from matriarch.controller.writes import write_refused
 from matriarch.decide.cluster import hibernation, planned_steps, rollout, upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.facts import Ref
@@ -43,7 +44,7 @@ from matriarch.decide.maintenance.window import closed_until
 from matriarch.decide.major_upgrade.facts import Phase, Step
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
-from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
+from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
 from matriarch.resources.names import labels
 
 log = logging.getLogger(__name__)
@@ -84,7 +85,7 @@ async def _reconcile(key: Key, env: Env) -> float | None:
         closed_by = await client_access.update_client_access(resource, env)
         view = await gather(resource, env, closed_by=closed_by)
     except Unreadable as e:
-        await refuse(resource, Verdict(Readiness.STALLED, "InvalidSpec", str(e)), env)
+        await refuse(resource, Verdict.stalled("InvalidSpec", str(e)), env)
         return None
     health.wake(env, resource)
     view.sync = await advance_sync(view, env)
@@ -128,11 +129,11 @@ async def _carry_out(key: Key, resource: Object, view: ClusterView, plan: Plan, 
     except Conflict:
         raise  # a concurrent write won; this is retried and not reported
     except (ApiError, Corrupt, Refused) as e:
-        await report(view, plan, view.facts.memory, env, failed=_failure(e))
+        await report(view, plan, view.facts.memory, env, failed=write_refused(e))
         raise
     failed = None
     if refused is not None:
-        failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else _failure(refused)
+        failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else write_refused(refused)
     if await report(view, plan, memory, env, failed=failed):
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # update the backup conditions as well
     if isinstance(refused, NotGrown) and plan.verdict.standing is Readiness.WORKING:
@@ -145,14 +146,3 @@ async def _carry_out(key: Key, resource: Object, view: ClusterView, plan: Plan, 
 def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:
     claim = view.existing.get(Ref("PersistentVolumeClaim", error.instance)) or {"spec": {}}
     return not_grown(view.facts, plan.verdict, error.instance, claim["spec"].get("storageClassName") or "", error.said)
-
-
-def _failure(error: MatriarchError) -> Verdict:
-    """Return the verdict that explains a step rejected by the API server or by a check. The step is retried."""
-    if isinstance(error, Forbidden):
-        reason = "Forbidden"
-    elif isinstance(error, Invalid | WebhookUnavailable):
-        reason = "ObjectRefused"
-    else:
-        reason = getattr(error, "reason", "") or "StepFailed"
-    return Verdict(Readiness.WORKING, reason, f"{error}. The operator will retry; fix the cause if the error persists.")

@@ -9,11 +9,11 @@ import logging
 from dataclasses import replace
 
 from matriarch.common.errors import MatriarchError
-from matriarch.controller.cluster.facts import parse_timestamp, timestamp
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster import replica_sync as rules
 from matriarch.decide.cluster.replica_sync import Sync, SyncFacts
+from matriarch.decide.objects import annotations_of, parse_time, rfc3339, status_of, without_none
 from matriarch.kube.client import Object
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.resources import names
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 async def advance_sync(view: ClusterView, env: Env) -> Object | None:
     """Take the next step of the requested synchronization, and return `status.sync`."""
-    request = (view.resource["metadata"].get("annotations") or {}).get(names.SYNC, "")[:256]
+    request = annotations_of(view.resource).get(names.SYNC, "")[:256]
     if not request:
         return None
     sync = _load(view, request)
@@ -36,12 +36,12 @@ async def advance_sync(view: ClusterView, env: Env) -> Object | None:
         "request": sync.request,
         "state": sync.state,
         "message": sync.message[:1024],
-        "deadline": timestamp(sync.deadline),
+        "deadline": rfc3339(sync.deadline),
         "primary": sync.primary,
         "targetLsn": format_lsn(sync.target_lsn) if sync.target_lsn is not None else None,
         "reconnected": sync.reconnected,
     }
-    return {key: value for key, value in status.items() if value is not None}
+    return without_none(status)
 
 
 def sooner_while_running(view: ClusterView, requeue: float | None) -> float | None:
@@ -52,8 +52,8 @@ def sooner_while_running(view: ClusterView, requeue: float | None) -> float | No
 
 
 def _load(view: ClusterView, request: str) -> Sync:
-    saved = (view.resource.get("status") or {}).get("sync") or {}
-    deadline = parse_timestamp(saved.get("deadline"))
+    saved = status_of(view.resource).get("sync") or {}
+    deadline = parse_time(saved.get("deadline"))
     if saved.get("request") != request or deadline is None:
         return Sync(request, view.now + rules.TIMEOUT)
     return Sync(
@@ -69,14 +69,13 @@ def _load(view: ClusterView, request: str) -> Sync:
 
 def _facts(view: ClusterView, name: str) -> SyncFacts:
     facts = view.facts
-    holder = facts.get(facts.holder) if facts.serving and facts.holder is not None else None
     instance = facts.get(name)
     agent = instance.agent if instance is not None else None
     status = view.answers.get(name) or {}
     return SyncFacts(
         replicas=frozenset(facts.desired.instances) - {facts.holder, *view.blueprint.defaults.delays},
         primary=facts.holder,
-        primary_lsn=holder.agent.lsn if holder is not None and holder.agent is not None else None,
+        primary_lsn=facts.primary_agent.lsn if facts.serving and facts.primary_agent else None,
         replayed_lsn=agent.replayed_lsn if agent is not None else 0,
         streaming=status.get("streaming") is True,
         cloning=status.get("state") == "cloning",

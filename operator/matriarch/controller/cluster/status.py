@@ -15,21 +15,29 @@ from typing import Any
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.common.jsonclass import decode
 from matriarch.controller.bootstrap.state import unavailable_while_empty
-from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.view import ClusterView
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
+from matriarch.controller.writes import apply_status
 from matriarch.decide.backup import archive_health, recoverable
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
-from matriarch.decide.cluster.assessment import describe
+from matriarch.decide.cluster.assessment import describe, is_instance_ready
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.cluster.placement import spread_condition
 from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import Condition, cluster_conditions, conditions, hibernation_conditions, possible_loss
+from matriarch.decide.conditions import (
+    Condition,
+    cluster_conditions,
+    common_status,
+    hibernation_conditions,
+    possible_loss,
+    readiness_conditions,
+)
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -70,8 +78,8 @@ OWN_CONDITIONS = frozenset(
 async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *, failed: Verdict | None = None) -> bool:
     """Write the status if it changed, and return whether it was written. `failed` overrides the plan's verdict."""
     resource = view.resource
-    before = own_fields(resource.get("status") or {})
-    wanted = status_of(view, failed or plan.verdict, memory)
+    before = own_fields(status_of(resource))
+    wanted = desired_status(view, failed or plan.verdict, memory)
     if not has_changed(before, wanted) and not is_progress_due(view, before, wanted, env):
         return False
     view.resource = await write(resource, wanted, env) or resource
@@ -87,7 +95,7 @@ def is_progress_due(view: ClusterView, before: Object, wanted: Object, env: Env,
     """Return whether the constantly changing values have changed, and are due in at most `early` seconds."""
     if _moving(before) == _moving(wanted):
         return False
-    if (reported := cluster_facts.parse_timestamp(before.get("reportedAt"))) is None:
+    if (reported := parse_time(before.get("reportedAt"))) is None:
         return True
     age, usual = (view.now - reported).total_seconds(), view.blueprint.defaults.sync_interval_milliseconds / 1000
     replication = view.blueprint.cluster.spec.replication
@@ -104,16 +112,9 @@ def _offset(view: ClusterView) -> float:
 
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
     """Report in the status why a resource cannot be reconciled, when no view of it could be built."""
-    before = resource.get("status") or {}
-    wanted = own_fields(before)
-    wanted.pop("observedGeneration", None)
-    stands = [Condition("Ready", "False", verdict.reason, verdict.message)]
-    kind = "Stalled" if verdict.standing is Readiness.STALLED else "Reconciling"
-    stands.append(Condition(kind, "True", verdict.reason, verdict.message))
-    generation, now = resource["metadata"]["generation"], cluster_facts.timestamp(env.now()) or ""
-    wanted["conditions"] = conditions(before.get("conditions") or (), stands, generation, now)
-    wanted |= {"observedGeneration": generation, "phase": verdict.reason}
-    if wanted != own_fields(before):
+    before = own_fields(status_of(resource))
+    wanted = before | common_status(resource, verdict.reason, readiness_conditions(verdict), env.now())
+    if wanted != before:
         await write(resource, wanted, env)
 
 
@@ -122,33 +123,26 @@ async def write(resource: Object, status: Object, env: Env, *, if_unchanged: boo
 
     With `if_unchanged`, raise Conflict if the resource has changed since it was read.
     """
-    metadata = {"name": resource["metadata"]["name"], "namespace": resource["metadata"]["namespace"]}
-    if if_unchanged:
-        metadata["resourceVersion"] = resource["metadata"]["resourceVersion"]
-    made = {"kind": resource["kind"], "apiVersion": resource["apiVersion"], "metadata": metadata, "status": status}
     try:
-        return await env.kube.apply_status(made, manager=MANAGER)
+        return await apply_status(env, resource, status, if_same="resourceVersion" if if_unchanged else None)
     except NotFound:
         return None
 
 
-def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
+def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
     """Return the desired status."""
     b, facts = view.blueprint, view.facts
-    metadata, before = view.resource["metadata"], view.resource.get("status") or {}
+    before = status_of(view.resource)
     lease = facts.lease
-    now = cluster_facts.timestamp(view.now) or ""
     mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
     holder = view.answers.get(facts.holder or "")
     continuous = _continuous_wal(holder)
     own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
     own_conditions = unavailable_while_empty(b.cluster, own_conditions)
     status: Object = {
-        "observedGeneration": metadata["generation"],
-        "phase": phase(verdict),
-        "conditions": conditions(before.get("conditions") or (), own_conditions, metadata["generation"], now),
+        **common_status(view.resource, phase(verdict), own_conditions, view.now),
         "instances": sum(i.pod is not None for i in mine),
-        "readyInstances": sum(_ready(i) for i in mine),
+        "readyInstances": sum(is_instance_ready(i) for i in mine),
         "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),
         "awaitsVolumes": has_no_volumes(facts) or None,
         "architecture": cluster_architecture(view),
@@ -157,7 +151,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "instanceStatuses": [_instance(i, view) for i in mine],
         "effective": _effective(view),
         "endpoints": _endpoints(view),
-        "reportedAt": now,
+        "reportedAt": rfc3339(view.now),
         "primary": facts.holder if facts.serving and not facts.follows else None,
         "replica": _replica(facts),
         "demotionToken": lease.site.demoted or None if lease is not None and lease.site is not None else None,
@@ -167,7 +161,7 @@ def status_of(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object
         "systemIdentifier": memory.system_identifier or None,
         "timeline": (holder or {}).get("timeline"),
         "postgresVersion": (holder or {}).get("postgres_version") or before.get("postgresVersion"),
-        "lastFailoverAt": cluster_facts.timestamp(memory.failed_over),
+        "lastFailoverAt": rfc3339(memory.failed_over),
         "lastFailoverCause": memory.failover_cause or None,
         "switchover": _switchover(memory),
         "sync": view.sync,
@@ -194,7 +188,7 @@ def phase(verdict: Verdict) -> str:
 
 def _hibernation(memory: SavedState) -> Object | None:
     found = memory.hibernation
-    return {"state": found.state, "since": cluster_facts.timestamp(found.since)} if found is not None else None
+    return {"state": found.state, "since": rfc3339(found.since)} if found is not None else None
 
 
 def _conditions(facts: ClusterSnapshot, verdict: Verdict, memory: SavedState, now: datetime) -> list[Condition]:
@@ -210,14 +204,13 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     lease = facts.lease
     if lease is None or (lease.site is None and not facts.follows):
         return None
-    holder = facts.get(facts.holder) if facts.holder is not None else None
-    site = holder.agent.site if holder is not None and holder.agent is not None else None
+    site = facts.primary_agent.site if facts.primary_agent else None
     message = (site.message or site.problem)[:1024] if site is not None else ""
     found = {
         "source": facts.desired.source if facts.follows else None,
         "designatedPrimary": facts.holder if facts.follows else None,
         "streaming": site is not None and site.streaming if facts.follows else None,
-        "lastTransactionAt": cluster_facts.timestamp(site.last_commit) if site is not None and facts.follows else None,
+        "lastTransactionAt": rfc3339(site.last_commit) if site is not None and facts.follows else None,
         "message": message or None,
         "forcedAt": (lease.site.forced if lease.site is not None else "") or None,
     }
@@ -242,8 +235,7 @@ def _recovery(view: ClusterView, before: Object, continuous: recoverable.Continu
 
 
 def _wal_archive(facts: ClusterSnapshot, continuous: recoverable.ContinuousWal | None) -> Object | None:
-    holder = facts.get(facts.holder) if facts.holder is not None and facts.desired.archives else None
-    archive = holder.agent.archive if holder is not None and holder.agent is not None else None
+    archive = facts.primary_agent.archive if facts.primary_agent and facts.desired.archives else None
     if archive is None:
         return None
     stored = datetime.fromtimestamp(archive.last_stored, UTC) if archive.last_stored is not None else None
@@ -253,7 +245,7 @@ def _wal_archive(facts: ClusterSnapshot, continuous: recoverable.ContinuousWal |
             "place": continuous.place if continuous is not None else None,
             "lastSegment": archive.last_segment or None,
             "lastLsn": archive.last_lsn or None,
-            "lastStoredAt": cluster_facts.timestamp(stored),
+            "lastStoredAt": rfc3339(stored),
             "pending": archive.pending,
             "oldestPendingSeconds": int(archive.oldest_pending),
             "message": archive.error[:1024] or None,
@@ -276,10 +268,6 @@ def _endpoints(view: ClusterView) -> Object:
     )
 
 
-def _ready(i: Instance) -> bool:
-    return i.pod is not None and i.pod.ready and not i.pod.terminating
-
-
 def _instance(i: Instance, view: ClusterView) -> Object:
     answer = view.answers.get(i.name) or {}
     lease, stopped = view.facts.lease, view.facts.desired.hibernate and i.pod is None
@@ -290,7 +278,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
         "name": i.name,
         "role": answer.get("role") or "none",
         "state": answer.get("state") or ("hibernated" if stopped else "unreachable"),
-        "ready": _ready(i),
+        "ready": is_instance_ready(i),
         "timeline": answer.get("timeline"),
         "lsn": answer.get("lsn"),
         "lagBytes": lag_bytes(view.facts, i),
@@ -309,7 +297,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
 
 
 def _message(i: Instance) -> str:
-    if _ready(i) and i.agent is not None:
+    if is_instance_ready(i) and i.agent is not None:
         return i.agent.reason[:1024]
     return describe(i)[:1024]
 
@@ -370,8 +358,8 @@ def _handled(memory: SavedState) -> Object | None:
 def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
     found = {
         "currentGeneration": memory.current_generation,
-        "beganAt": cluster_facts.timestamp(memory.updating_since),
-        "holdingSince": cluster_facts.timestamp(memory.holding_since),
+        "beganAt": rfc3339(memory.updating_since),
+        "holdingSince": rfc3339(memory.holding_since),
         "outdated": upgrade.unfinished(facts) or None,
     }
     return without_none(found) or None
@@ -385,16 +373,12 @@ def _switchover(memory: SavedState) -> Object | None:
         {
             "to": s.to,
             "state": s.state,
-            "startedAt": cluster_facts.timestamp(s.started),
-            "finishedAt": cluster_facts.timestamp(s.finished),
+            "startedAt": rfc3339(s.started),
+            "finishedAt": rfc3339(s.finished),
             "why": s.why or None,
             "message": s.message[:1024] or None,
         }
     )
-
-
-def without_none(values: Object) -> Object:
-    return {k: v for k, v in values.items() if v is not None}
 
 
 def own_fields(status: Object) -> Object:

@@ -15,10 +15,11 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
-from matriarch.controller.cluster.facts import is_ready, parse_timestamp
+from matriarch.controller.cluster.facts import is_ready
 from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
+from matriarch.decide.objects import annotations_of, parse_time, status_of
 from matriarch.kube.client import Kube, Object
 from matriarch.resources.names import IMAGE
 from matriarch.resources.pod import CONTAINER
@@ -38,8 +39,8 @@ class ImageCanary:
         `serving` names the instances that count as ready even if their probe fails while they catch up.
         """
         for pod in pods:
-            if is_ready(pod.get("status") or {}) or pod["metadata"]["name"] in serving:
-                asked = (pod["metadata"].get("annotations") or {}).get(IMAGE)
+            if is_ready(status_of(pod)) or pod["metadata"]["name"] in serving:
+                asked = annotations_of(pod).get(IMAGE)
                 self._proven.add(asked or next(c["image"] for c in pod["spec"]["containers"] if c["name"] == CONTAINER))
 
     async def pass_on(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
@@ -51,7 +52,7 @@ class ImageCanary:
             return
 
         def able(cluster: Object) -> Object | None:
-            spec, status = cluster["spec"], cluster.get("status") or {}
+            spec, status = cluster["spec"], status_of(cluster)
             if spec.get("engine") == "sqlite":
                 return None
             wanted = spec.get("image") or settings.postgres_images.get(str(spec["version"]))
@@ -99,8 +100,8 @@ class Upgrades:
         if self._recalled:
             return
         for found in await kube.list("DatabaseCluster", namespace or None):
-            metadata, rollout = found["metadata"], (found.get("status") or {}).get("rollout") or {}
-            if since := parse_timestamp(rollout.get("beganAt")):
+            metadata, rollout = found["metadata"], status_of(found).get("rollout") or {}
+            if since := parse_time(rollout.get("beganAt")):
                 self._since.setdefault(Key("DatabaseCluster", metadata["namespace"], metadata["name"]), since)
         self._recalled = True
 

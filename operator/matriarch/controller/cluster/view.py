@@ -80,9 +80,7 @@ class SettledCluster:
 
 def agent_credentials(namespace: str, cluster: str, authority: Object | None) -> AgentCredentials | None:
     """Return the credentials for calling a cluster's agents, or None if its CA Secret has no key pair."""
-    certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
-    if not certificate or not key:
+    pair = pki.pair_in(authority)
+    if not pair.certificate or not pair.key:
         return None
-    return AgentCredentials(
-        namespace, cluster, pki.Pair(certificate, key), pki.text(authority, "ca.crt") or certificate
-    )
+    return AgentCredentials(namespace, cluster, pair, pki.text(authority, "ca.crt") or pair.certificate)

@@ -27,11 +27,12 @@ from matriarch.controller.restore.new_cluster import RESTORED_FROM, new_cluster_
 from matriarch.controller.restore.source import begun_physical, source_of
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import describe_spec, read_members
-from matriarch.controller.topology.backups import child_name, owner_reference, part_of
+from matriarch.controller.topology.backups import child_name, part_of
 from matriarch.controller.topology.restore import concerns_members, record_status
 from matriarch.controller.topology.view import read_view
 from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import child_metadata, is_owned_by, status_of
 from matriarch.decide.restore.facts import Step
 from matriarch.decide.topology.members import wanted_members
 from matriarch.decide.verdict import Readiness, Verdict
@@ -49,7 +50,6 @@ from matriarch.topology.engine import Operation
 CONVERTED_BY = "matriarch.dev/converted-by"
 """The annotation with the uid of the Restore that created a parent."""
 RESTORE, CONNECT, CONVERT, OPEN = "restore-first-member", "join-members", "convert-data", "admit-clients"
-POLL = 2.0  # seconds
 TIME_LIMIT = timedelta(seconds=SLOW_DEADLINE)
 
 
@@ -92,24 +92,22 @@ def is_conversion(restore: Restore) -> bool:
 
 
 async def reconcile_conversion(found: Object, restore: Restore, env: Env) -> float | None:
-    run = _Conversion(found, restore, {"step": RESTORE, **(found.get("status") or {})}, env)
+    run = _Conversion(found, restore, {"step": RESTORE, **status_of(found)}, env)
     try:
         verdict = run_once.detect_recreation(found) or await _advance(run)
     except REFUSALS as error:
         message = str(error)[:3500]
         if "targetUid" in run.status and run.status["step"] != OPEN:
             message += f" The source is unchanged. Delete DatabaseCluster {run.cluster}, which gets no clients."
-        verdict = Verdict(Readiness.STALLED, getattr(error, "reason", "") or "Refused", message)
+        verdict = Verdict.stalled(getattr(error, "reason", "") or "Refused", message)
         await _cancel_member_restore(run)
     except Unavailable as error:
         verdict = _working(str(error))
-    phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
-    await record_status(found, run.status, phase, verdict, env)
-    return POLL if phase is Phase.RUNNING else None
+    return await record_status(found, run.status, verdict, env)
 
 
 def _working(message: str) -> Verdict:
-    return Verdict(Readiness.WORKING, "Converting", message[:4000])
+    return Verdict.working("Converting", message[:4000])
 
 
 async def _advance(run: _Conversion) -> Verdict:
@@ -165,20 +163,14 @@ def _member_restore(run: _Conversion) -> Object:
     return {
         "apiVersion": run.found["apiVersion"],
         "kind": "Restore",
-        "metadata": {
-            "name": run.member_restore,
-            "namespace": run.namespace,
-            "labels": {PARENT_LABEL: run.cluster},
-            "ownerReferences": owner_reference(run.found),
-        },
+        "metadata": child_metadata(run.found, run.member_restore, {PARENT_LABEL: run.cluster}, controller=False),
         "spec": {**spec, "target": spec["target"] | target},
     }
 
 
 async def _read_member_restore(run: _Conversion) -> Object | None:
     found = await run.env.kube.get("Restore", run.namespace, run.member_restore)
-    owners = found["metadata"].get("ownerReferences", ()) if found else ()
-    return found if any(owner["uid"] == run.restore.metadata.uid for owner in owners) else None
+    return found if found and is_owned_by(found, run.restore.metadata.uid) else None
 
 
 async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
@@ -186,7 +178,7 @@ async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
     found = await _read_member_restore(run)
     if found is None:
         raise Refused(f"Restore {run.member_restore} was deleted, or its name is taken.", reason="MemberFailed")
-    part, status = part_of(found, run.member_restore), found.get("status") or {}
+    part, status = part_of(found, run.member_restore), status_of(found)
     if part.phase is Phase.FAILED:
         raise Refused(f"Restore {part.name} failed: {part.message}", reason="MemberFailed")
     run.status.update({key: status[key] for key in ("backupName", "progress") if key in status})
@@ -254,7 +246,7 @@ async def _admit_clients(run: _Conversion, parent: Object) -> Verdict:
         return _working(f"The data is converted. Waiting for DatabaseCluster {run.cluster}: {ready.reason}.")
     elapsed = run.env.now() - datetime.fromisoformat(run.found["metadata"]["creationTimestamp"])
     run.status["rtoSeconds"] = round(elapsed.total_seconds())
-    return Verdict(Readiness.READY, "Complete", f"DatabaseCluster {run.cluster} is converted and ready. Back it up.")
+    return Verdict.ready("Complete", f"DatabaseCluster {run.cluster} is converted and ready. Back it up.")
 
 
 async def _remove_annotation(run: _Conversion, parent: Object, key: str) -> None:

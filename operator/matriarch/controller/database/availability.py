@@ -18,19 +18,15 @@ def unsupported(cluster: DatabaseCluster) -> Verdict | None:
     name, replication = cluster.metadata.name, cluster.spec.replication
     if cluster.is_sqlite:
         message = f"{name} is a SQLite cluster, which has one database and no schemas, roles or policies."
-        return Verdict(Readiness.STALLED, "UnsupportedCluster", f"{message} Use a Migration for its tables.")
+        return Verdict.stalled("UnsupportedCluster", f"{message} Use a Migration for its tables.")
     if (replication and replication.mode in MODES) or PARENT_LABEL in cluster.metadata.labels:
         message = (
             f"{name} is a multi-primary or sharded cluster, or a member of one. Only the tables of its application "
             "database are kept in step between its members, so policies, an audit trail or a further database would "
             "be incomplete. Use a Migration for its schema."
         )
-        return Verdict(Readiness.STALLED, "UnsupportedCluster", message)
+        return Verdict.stalled("UnsupportedCluster", message)
     return None
-
-
-def is_replica(cluster: DatabaseCluster) -> bool:
-    return cluster.spec.replica is not None and cluster.spec.replica.enabled
 
 
 def applied_before_hibernation(database: Database, cluster: DatabaseCluster) -> Verdict | None:
@@ -38,23 +34,23 @@ def applied_before_hibernation(database: Database, cluster: DatabaseCluster) -> 
     status = database.status
     is_applied = status.applied_generation == database.metadata.generation
     if cluster.spec.hibernate and is_applied and (status.phase == Readiness.READY or not status.pending):
-        return Verdict(Readiness.READY, "ClusterHibernated", f"The spec was applied before {cluster.name} hibernated.")
+        return Verdict.ready("ClusterHibernated", f"The spec was applied before {cluster.name} hibernated.")
     return None
 
 
 async def not_writable(cluster: DatabaseCluster, env: Env) -> Verdict | None:
     name = cluster.metadata.name
     if cluster.spec.hibernate:
-        return Verdict(Readiness.WORKING, "ClusterHibernated", f"Waiting for DatabaseCluster {name} to wake up.")
-    if is_replica(cluster):
+        return Verdict.working("ClusterHibernated", f"Waiting for DatabaseCluster {name} to wake up.")
+    if cluster.is_replica:
         message = f"{name} is a replica cluster, and receives its databases from its source until it is promoted."
-        return Verdict(Readiness.WORKING, "ClusterIsReplica", message)
+        return Verdict.working("ClusterIsReplica", message)
     # A restore needs an empty target, and brings the marker that keeps initSql from running again.
     for restore in await env.kube.list("Restore", cluster.metadata.namespace):
         if restore["spec"]["target"]["cluster"] == name and is_changing_data(restore):
-            return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for Restore {restore['metadata']['name']}.")
+            return Verdict.working("ClusterNotReady", f"Waiting for Restore {restore['metadata']['name']}.")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.status.conditions):
-        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
+        return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None
 
 

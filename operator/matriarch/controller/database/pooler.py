@@ -11,7 +11,7 @@ from matriarch.controller.database.spec import desired_database, list_databases
 from matriarch.controller.env import Env
 from matriarch.decide.database.plan import Pending
 from matriarch.decide.security.pooler import ROW_SECURITY, pods_without_reset
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
 
@@ -43,4 +43,4 @@ async def awaited_poolers(env: Env, cluster: Object) -> list[Pending]:
     if not (old := pods_without_reset(cluster, pods)):
         return []
     message = f"Waiting for the replacement of pooler Pods that do not reset sessions: {', '.join(old)}."
-    return [Pending("row security in the pooler", Verdict(Readiness.READY, "WaitingForPooler", message))]
+    return [Pending("row security in the pooler", Verdict.ready("WaitingForPooler", message))]

@@ -9,19 +9,21 @@ from matriarch.api.database import Database
 from matriarch.api.model import refusals
 from matriarch.controller import sql
 from matriarch.controller.database.apply import Connect, apply_database, drop_database
-from matriarch.controller.database.availability import applied_before_hibernation, is_replica, not_writable, unsupported
+from matriarch.controller.database.availability import applied_before_hibernation, not_writable, unsupported
 from matriarch.controller.database.libraries import extension_uses, record_extensions
 from matriarch.controller.database.pooler import awaited_poolers, record_row_security
 from matriarch.controller.database.spec import desired_database, list_databases, managers
 from matriarch.controller.database.status import report
 from matriarch.controller.env import Env
-from matriarch.controller.online_import.holds import import_hold
+from matriarch.controller.operations import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import set_finalizer
 from matriarch.decide.database.desired import is_reserved_database, spec_problems
 from matriarch.decide.database.libraries import use_conflict
 from matriarch.decide.database.plan import Pending
 from matriarch.decide.database.report import Outcome, overall_verdict
+from matriarch.decide.objects import has_finalizer
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 
@@ -41,32 +43,31 @@ async def reconcile_database(key: Key, env: Env) -> float | None:
     database = Database.model_validate(found)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, database.spec.cluster)
     if database.spec.deletion_policy != "Delete":
-        found = await _set_finalizer(env, found, present=False)
+        await set_finalizer(env, found, FINALIZER, present=False)
     if database.metadata.deletion_timestamp:
         return await _delete(env, found, cluster)
     if database.status.observed_generation != database.metadata.generation:
         env.enqueue("DatabaseCluster", key.namespace, database.spec.cluster)  # it may need other libraries or poolers
     if cluster is None:
         message = f"There is no DatabaseCluster {database.spec.cluster} in this namespace."
-        outcome = _blocked(Verdict(Readiness.WORKING, "MissingCluster", message))
+        outcome = _blocked(Verdict.working("MissingCluster", message))
     else:
-        found, outcome = await _apply(env, found, cluster)
+        outcome = await _apply(env, found, cluster)
     await report(env, found, outcome)
     verdict = overall_verdict(outcome)
     is_slow = verdict.standing is Readiness.STALLED or verdict.reason in _SLOW_REASONS
     return WAITING_POLL if outcome.expiry_unfinished or (outcome.pending and not is_slow) else IDLE_POLL
 
 
-async def _apply(env: Env, found: Object, stored_cluster: Object) -> tuple[Object, Outcome]:
-    """Return the resource, which may have gained its finalizer, and the outcome."""
+async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
     database, cluster = Database.model_validate(found), DatabaseCluster.model_validate(stored_cluster)
     desired, databases = desired_database(database, cluster), await list_databases(env, cluster)
     if problems := refusals(database.spec, "spec") + spec_problems(desired):
-        return found, _blocked(Verdict(Readiness.STALLED, "InvalidSpec", " ".join(problems)))
+        return _blocked(Verdict.stalled("InvalidSpec", " ".join(problems)))
     manager = managers(databases).get(desired.name, database).metadata.name
     if manager != database.metadata.name:
         message = f"Database {manager} already manages {desired.name} in this cluster. Delete one of the two resources."
-        return found, _blocked(Verdict(Readiness.STALLED, "Conflict", message))
+        return _blocked(Verdict.stalled("Conflict", message))
     if desired.has_policies and not unsupported(cluster):
         stored_cluster = await record_row_security(env, stored_cluster)
         cluster = DatabaseCluster.model_validate(stored_cluster)
@@ -75,11 +76,11 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> tuple[Objec
         or applied_before_hibernation(database, cluster)
         or await not_writable(cluster, env)
     ):
-        return found, _blocked(obstacle)
+        return _blocked(obstacle)
     if desired.is_application_database and (held := await import_hold(env, cluster.metadata.namespace, cluster.name)):
-        return found, _blocked(held)
+        return _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
-        found = await _set_finalizer(env, found, present=True)
+        await set_finalizer(env, found, FINALIZER, present=True)
     uses, parameters = extension_uses(cluster, databases), cluster.spec.parameters or {}
     conflicts = {
         use.extension: conflict
@@ -90,19 +91,19 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> tuple[Objec
     outcome = await apply_database(desired, _connector(env, stored_cluster), record, conflicts)
     if desired.has_policies:
         outcome.pending += await awaited_poolers(env, stored_cluster)
-    return found, outcome
+    return outcome
 
 
 async def _delete(env: Env, found: Object, stored_cluster: Object | None) -> float | None:
     """Drop the database if the finalizer requests it, and then release the resource."""
-    if FINALIZER not in (found["metadata"].get("finalizers") or ()):
+    if not has_finalizer(found, FINALIZER):
         return None
     if stored_cluster is not None:
         database, cluster = Database.model_validate(found), DatabaseCluster.model_validate(stored_cluster)
         desired = desired_database(database, cluster)
         protected = desired.is_application_database or is_reserved_database(desired.name)
         claimed = desired.name in managers(await list_databases(env, cluster))
-        if not (protected or claimed or is_replica(cluster) or unsupported(cluster)):
+        if not (protected or claimed or cluster.is_replica or unsupported(cluster)):
             obstacle = await not_writable(cluster, env)
             failure = None if obstacle else await drop_database(desired.name, _connector(env, stored_cluster))
             if verdict := obstacle or (failure.verdict if failure else None):
@@ -111,7 +112,7 @@ async def _delete(env: Env, found: Object, stored_cluster: Object | None) -> flo
                 return WAITING_POLL
             await record_extensions(env, cluster, desired.name, "", ())
             await env.recorder.record(found, "Dropped", f"Dropped the database {desired.name}.", kind="Normal")
-    await _set_finalizer(env, found, present=False)
+    await set_finalizer(env, found, FINALIZER, present=False)
     return None
 
 
@@ -121,14 +122,3 @@ def _blocked(verdict: Verdict) -> Outcome:
 
 def _connector(env: Env, cluster: Object) -> Connect:
     return lambda database, user: sql.connect(env, cluster, database, user=user)
-
-
-async def _set_finalizer(env: Env, found: Object, *, present: bool) -> Object:
-    metadata = found["metadata"]
-    finalizers = metadata.get("finalizers") or []
-    if (FINALIZER in finalizers) == present:
-        return found
-    wanted = [*finalizers, FINALIZER] if present else [name for name in finalizers if name != FINALIZER]
-    patch = {"metadata": {"resourceVersion": metadata["resourceVersion"], "finalizers": wanted}}
-    patched = await env.kube.patch("Database", metadata["namespace"], metadata["name"], patch)
-    return {**patched, "metadata": {**patched["metadata"], "finalizers": wanted}}  # a removal returns the old list

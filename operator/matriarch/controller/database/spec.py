@@ -11,7 +11,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.database import AuditTrail, Database, RowPolicy
 from matriarch.controller.env import Env
 from matriarch.decide.database.desired import Audit, DesiredDatabase, Extension, Policy, RowSecurity, Schema, TableName
-from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.kube.listing import list_if_installed
 
 
 def desired_database(database: Database, cluster: DatabaseCluster) -> DesiredDatabase:
@@ -60,10 +60,7 @@ def _audit(audit: AuditTrail) -> Audit:
 
 async def list_databases(env: Env, cluster: DatabaseCluster) -> list[Database]:
     """Return the cluster's Database resources, oldest first. There are none while their CRD is not installed."""
-    try:
-        found = await env.kube.list("Database", cluster.metadata.namespace)
-    except (NotFound, Forbidden):
-        return []
+    found = await list_if_installed(env.kube, "Database", cluster.metadata.namespace)
     databases = []
     for obj in found:
         if obj["spec"]["cluster"] == cluster.metadata.name:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from matriarch.api.database import Database
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.cluster import dependants
-from matriarch.controller.env import MANAGER, Env
-from matriarch.decide.conditions import conditions, readiness_conditions
+from matriarch.controller.env import Env
+from matriarch.controller.writes import apply_status
+from matriarch.decide.conditions import common_status, readiness_conditions
 from matriarch.decide.database.plan import listed
 from matriarch.decide.database.report import Outcome, drifted, extra_conditions, overall_verdict
+from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 
@@ -17,18 +18,13 @@ _SUBJECTS_SHOWN = 20
 
 async def report(env: Env, found: Object, outcome: Outcome) -> None:
     """Record the outcome. Nothing is written if it equals the stored status."""
-    database, previous = Database.model_validate(found), found.get("status") or {}
+    database, previous = Database.model_validate(found), status_of(found)
     spec, generation, now = database.spec, database.metadata.generation, rfc3339(env.now())
     verdict = overall_verdict(outcome)
     protects_tables = bool(spec.row_security or (spec.audit and spec.audit.tables))
     wanted = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)
-    status = previous | {
-        "observedGeneration": generation,
-        "phase": str(verdict.standing),
-        "conditions": conditions(previous.get("conditions") or (), wanted, generation, now),
-        "name": database.database_name,
-        "owner": outcome.owner or database.status.owner,
-    }
+    status = previous | common_status(found, verdict.standing, wanted, env.now())
+    status |= {"name": database.database_name, "owner": outcome.owner or database.status.owner}
     if outcome.complete:
         status["appliedGeneration"] = generation
         status["extensions"] = outcome.extensions
@@ -46,8 +42,7 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
         await env.recorder.record(found, "Applied", f"Applied {listed(applied)}.", kind="Normal")
     status = {key: value for key, value in status.items() if value not in (None, [], {})}
     if status != previous:
-        target = {key: found["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
-        await env.kube.apply_status({"kind": "Database", "metadata": target, "status": status}, manager=MANAGER)
+        await apply_status(env, found, status, if_same="resourceVersion")
     dependants.notify(env, found, status)
     if verdict.standing is Readiness.STALLED and status["conditions"] != previous.get("conditions"):
         await env.recorder.record(found, verdict.reason, verdict.message, kind="Warning")

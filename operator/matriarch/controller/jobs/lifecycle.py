@@ -19,6 +19,7 @@ from matriarch.common.errors import Refused
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.admission import pod_refusal, require_admissible_pod
 from matriarch.controller.jobs.status import ABSENT, JobStatus, job_status
+from matriarch.decide.objects import is_owned_by, labels_of
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources import names
@@ -43,8 +44,8 @@ async def create_job(env: Env, template: JobTemplate, build: Callable[[JobTempla
     await create_if_absent(env, build(template))
 
 
-async def create_if_absent(env: Env, manifest: Object) -> None:
-    """Create an object. If the name is taken, the next reconcile sees whether that object is ours."""
+async def create_if_absent(env: Env, manifest: Object) -> bool:
+    """Create an object. Return False if the name is taken: the next reconcile sees whether that object is ours."""
     if manifest["kind"] == "Job":
         await require_admissible_pod(env, manifest)
     try:
@@ -52,18 +53,20 @@ async def create_if_absent(env: Env, manifest: Object) -> None:
     except Conflict as e:
         if not e.exists:
             raise
+        return False
+    return True
 
 
 async def _is_our_account(env: Env, namespace: str, name: str) -> bool:
     account = await env.kube.get("ServiceAccount", namespace, name)
-    cluster = ((account or {}).get("metadata", {}).get("labels") or {}).get(names.CLUSTER_LABEL)
+    cluster = labels_of(account).get(names.CLUSTER_LABEL)
     return cluster is not None and names.backup_account(cluster) == name
 
 
 async def read_job(env: Env, namespace: str, name: str, owner_uid: str, now: datetime) -> JobStatus:
     """Read a Job and its Pods; writes nothing. A Job with another owner counts as absent."""
     found = await env.kube.get("Job", namespace, name)
-    if found is None or all(ref.get("uid") != owner_uid for ref in found["metadata"].get("ownerReferences") or ()):
+    if found is None or not is_owned_by(found, owner_uid):
         return ABSENT
     pods = await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name})
     status = job_status(found, pods, now)
@@ -101,8 +104,8 @@ async def resume_job(env: Env, namespace: str, name: str) -> None:
     await env.kube.patch("Job", namespace, name, {"spec": {"suspend": False}})
 
 
-async def expire_soon(env: Env, manifest: Object) -> None:
-    """Shorten a finished Job's TTL to the usual value, once its result is recorded in a status."""
-    metadata, change = manifest["metadata"], {"spec": {"ttlSecondsAfterFinished": FINISHED_KEPT}}
+async def expire_soon(env: Env, manifest: Object, seconds: int = FINISHED_KEPT) -> None:
+    """Shorten a finished Job's TTL, once its result is recorded in a status."""
+    metadata, change = manifest["metadata"], {"spec": {"ttlSecondsAfterFinished": seconds}}
     with contextlib.suppress(NotFound):
         await env.kube.patch("Job", metadata["namespace"], metadata["name"], change)

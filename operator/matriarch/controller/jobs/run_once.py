@@ -7,7 +7,7 @@ past in-place Restore would then replace the database again. The object is there
 from __future__ import annotations
 
 from matriarch.controller.env import Env
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
 BEGUN = "matriarch.dev/begun"
@@ -28,7 +28,7 @@ def detect_recreation(found: Object) -> Verdict | None:
         "of the namespace, so it does not run again. To repeat it, create one with another name or without "
         f"the annotation {BEGUN}."
     )
-    return Verdict(Readiness.STALLED, "Recreated", message)
+    return Verdict.stalled("Recreated", message)
 
 
 async def mark_started(env: Env, found: Object) -> Object:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from matriarch.decide.jobs import JobFacts, JobState, Result
+from matriarch.decide.objects import has_ended, status_of
+from matriarch.decide.waits import Awaited, await_job
 from matriarch.jobs import result as job_result
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import CONTAINER
@@ -58,6 +60,10 @@ class JobStatus:
             least=_least(made) if made is not None else 0,
         )
 
+    def outcome(self, what: str, now: datetime) -> Awaited:
+        """Return the state of a Job that must leave a result, and that only its deadline limits."""
+        return await_job(self.job, self.result, what, now, start_within=None, needs_result=True)
+
 
 ABSENT = JobStatus(job=None)
 
@@ -76,7 +82,7 @@ def _least(made: job_result.BackupResult) -> int:
 
 def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
     """Summarize a Job and its Pods."""
-    conditions = {c["type"]: c for c in (job.get("status") or {}).get("conditions") or () if c.get("status") == "True"}
+    conditions = {c["type"]: c for c in status_of(job).get("conditions") or () if c.get("status") == "True"}
     state, reason = JobState.ACTIVE, ""
     if "Complete" in conditions:
         state = JobState.SUCCEEDED
@@ -106,13 +112,13 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
 
 def _pending(pod: Object, now: datetime) -> timedelta:
     """Return how long the Pod has been Pending, or zero once it has started."""
-    if (pod.get("status") or {}).get("phase", "Pending") != "Pending" or "creationTimestamp" not in pod["metadata"]:
+    if status_of(pod).get("phase", "Pending") != "Pending" or "creationTimestamp" not in pod["metadata"]:
         return timedelta(0)
     return now - datetime.fromisoformat(pod["metadata"]["creationTimestamp"])
 
 
 def _started(job: Object) -> datetime | None:
-    at = (job.get("status") or {}).get("startTime")
+    at = status_of(job).get("startTime")
     return datetime.fromisoformat(at) if at else None
 
 
@@ -130,14 +136,14 @@ def _no_pod_message(job: Object, since: timedelta) -> str:
 def is_stuck(pod: Object, now: datetime) -> bool:
     """Return whether the Pod is long past its deletion deadline and its kubelet has not stopped it."""
     deadline = pod["metadata"].get("deletionTimestamp")  # includes the grace period
-    if not deadline or (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
+    if not deadline or has_ended(pod):
         return False
     return now - datetime.fromisoformat(deadline) > STUCK_AFTER
 
 
 def _end(pod: Object) -> Object:
     """Return the terminated state of the Job's own container, or {} before it exits. Injected sidecars are ignored."""
-    for status in (pod.get("status") or {}).get("containerStatuses") or ():
+    for status in status_of(pod).get("containerStatuses") or ():
         if status.get("name") == CONTAINER:
             return (status.get("state") or {}).get("terminated") or {}
     return {}
@@ -154,7 +160,7 @@ def pod_result(pod: Object) -> job_result.Result | None:
 
 def _waiting(pod: Object, now: datetime) -> str:
     """Return a sentence that explains why the Pod is not running, or an empty string if nothing is unusual."""
-    status, name = pod.get("status") or {}, pod["metadata"]["name"]
+    status, name = status_of(pod), pod["metadata"]["name"]
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         if container.get("name") not in (
             CONTAINER,

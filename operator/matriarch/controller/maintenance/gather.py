@@ -13,14 +13,13 @@ from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import window_of
-from matriarch.controller.online_import.holds import import_hold
-from matriarch.controller.operations import list_for_cluster
+from matriarch.controller.operations import import_hold, list_for_cluster
 from matriarch.decide.maintenance.plan import ScheduleFacts
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS, REQUEST
 from matriarch.decide.maintenance.window import Window
 from matriarch.decide.operations.holder import MAINTENANCE, Operation, find_holder
 from matriarch.decide.operations.resources import operations_of
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import job_name
 
@@ -50,7 +49,7 @@ async def gather(found: Object, env: Env) -> Gathered:
     try:
         window, interruption = window_of(schedule.spec), await _interruption(schedule, cluster, env)
     except Refused as error:
-        window, interruption = None, Verdict(Readiness.STALLED, error.reason, str(error))
+        window, interruption = None, Verdict.stalled(error.reason, str(error))
     return Gathered(found=found, schedule=schedule, cluster=cluster, window=window, interruption=interruption)
 
 
@@ -73,20 +72,20 @@ async def schedule_facts(gathered: Gathered, window: Window, env: Env) -> Schedu
 async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, env: Env) -> Verdict | None:
     name = cluster.name
     if invalid := refusals(schedule.spec, "spec"):
-        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(invalid))
+        return Verdict.stalled("InvalidSpec", "; ".join(invalid))
     if cluster.cluster_object is None:
-        return Verdict(Readiness.WORKING, "MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
+        return Verdict.working("MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
     if has_members(cluster.cluster_object):
         members = ((cluster.cluster_object.get("status") or {}).get("topology") or {}).get("members") or ()
         message = (
             f"DatabaseCluster {name} is multi-primary or sharded, and has no instances of its own to maintain. A "
             f"schedule can name one of its members instead: {', '.join(m['cluster'] for m in members) or 'none yet'}."
         )
-        return Verdict(Readiness.STALLED, "UnsupportedTopology", message)
+        return Verdict.stalled("UnsupportedTopology", message)
     if cluster.hibernates:
-        return Verdict(Readiness.READY, "ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
+        return Verdict.ready("ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
     if held := await import_hold(env, cluster.namespace, name, only_if_closed=True):
-        return Verdict(Readiness.READY, held.reason, held.message)
+        return Verdict.ready(held.reason, held.message)
     return _held(
         schedule, cluster, [*cluster.restores, *await list_for_cluster(env, "Migration", cluster.namespace, name)]
     )
@@ -98,7 +97,7 @@ async def _obstacle(schedule: MaintenanceSchedule, cluster: BackupContext, env: 
     available = next((each for each in cluster.cluster.status.conditions if each.type == "Available"), None)
     if available is not None and available.reason == "ReplicaCluster":
         message = f"DatabaseCluster {cluster.name} is a replica cluster. Maintenance starts after its promotion."
-        return Verdict(Readiness.READY, "ReplicaCluster", message)
+        return Verdict.ready("ReplicaCluster", message)
     if available is None or available.status != "True":
         return _waiting(f"DatabaseCluster {cluster.name} to accept writes")
     return _held(schedule, cluster, await list_for_cluster(env, "MaintenanceSchedule", cluster.namespace, cluster.name))
@@ -112,4 +111,4 @@ def _held(schedule: MaintenanceSchedule, cluster: BackupContext, others: list[Ob
 
 
 def _waiting(what: str) -> Verdict:
-    return Verdict(Readiness.READY, "WaitingForCluster", f"Waiting for {what}.")
+    return Verdict.ready("WaitingForCluster", f"Waiting for {what}.")

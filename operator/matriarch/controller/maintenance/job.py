@@ -2,34 +2,34 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
 from matriarch.api.maintenance import MaintenanceRun
-from matriarch.common import pki
-from matriarch.common.errors import Unavailable
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent, create_job
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.maintenance.gather import Gathered
 from matriarch.controller.maintenance.monitor import read_free_bytes
+from matriarch.controller.restore.credentials import client_files
 from matriarch.decide.epoch_units import EpochUnit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.tasks import of_kind
+from matriarch.decide.objects import child_metadata, secret_data
 from matriarch.jobs.maintenance_spec import CLEANUP_CERTIFICATE, CLEANUP_KEY, MaintainTask
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
 from matriarch.resources import names
+from matriarch.resources.containers import mount_volume, secret_volume
 from matriarch.resources.jobs.job import JobTemplate, job, labels
+from matriarch.resources.rbac import bound_role, policy_rule
 
 OVERTIME = timedelta(minutes=10)
 """How long after the run's deadline Kubernetes stops the Job. The Job itself stops heavy work at the deadline."""
-_RBAC = "rbac.authorization.k8s.io"
 
 
 def job_tasks(tasks: Iterable[str]) -> tuple[str, ...]:
@@ -38,14 +38,7 @@ def job_tasks(tasks: Iterable[str]) -> tuple[str, ...]:
 
 def owned(gathered: Gathered, kind: str, name: str, **body: object) -> Object:
     """Return an object that is deleted with the schedule at the latest."""
-    schedule = gathered.schedule
-    owner = {"apiVersion": schedule.api_version, "kind": schedule.kind, "name": schedule.metadata.name}
-    metadata = {
-        "name": name,
-        "namespace": schedule.metadata.namespace,
-        "labels": labels(schedule.spec.cluster, "maintain"),
-        "ownerReferences": [{**owner, "uid": schedule.metadata.uid, "controller": True}],
-    }
+    metadata = child_metadata(gathered.schedule.reference, name, labels(gathered.cluster.name, "maintain"))
     return {"kind": kind, "metadata": metadata, **body}
 
 
@@ -58,12 +51,9 @@ async def start_job(env: Env, gathered: Gathered, run: MaintenanceRun) -> None:
     template = job_template(env, cluster, None, task, name=name, owner=gathered.found, server=server)
     # Kubernetes would turn `$$` in a table's name into `$`.
     template = replace(template, deadline=seconds, task=template.task.replace("$", "\\u0024"))
-    rule = {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["patch"]}
-    account = {"kind": "ServiceAccount", "name": names.backup_account(cluster.name), "namespace": cluster.namespace}
-    role = {"apiGroup": _RBAC, "kind": "Role", "name": name}
-    await create_if_absent(env, owned(gathered, "ConfigMap", name))
-    await create_if_absent(env, owned(gathered, "Role", name, rules=[rule]))
-    await create_if_absent(env, owned(gathered, "RoleBinding", name, roleRef=role, subjects=[account]))
+    report, rules = owned(gathered, "ConfigMap", name), [policy_rule("", "configmaps", ["patch"], [name])]
+    for each in (report, *bound_role(report["metadata"], names.backup_account(cluster.name), rules)):
+        await create_if_absent(env, each)
     if cluster.is_sqlite:
         await create_job(env, template)
         return
@@ -106,25 +96,15 @@ async def _task(env: Env, gathered: Gathered, run: MaintenanceRun) -> MaintainTa
 
 
 async def _certificate(env: Env, gathered: Gathered, seconds: int) -> dict[str, str]:
-    cluster = gathered.cluster
-    authority = await env.kube.get("Secret", cluster.namespace, names.authority(cluster.name))
-    of_backups = await env.kube.get("Secret", cluster.namespace, names.backup_tls(cluster.name))
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
-    if not signer.key:
-        raise Unavailable(f"cluster {cluster.name} has no CA yet")
-    pair = pki.issue(signer, "postgres", (), cluster.now, timedelta(seconds=seconds), server=False)
-    cleanup = pki.issue(signer, CLEANUP_LOGIN, (), cluster.now, timedelta(seconds=seconds), server=False)
-    bundle = pki.text(of_backups, "ca.crt") or pki.text(authority, "ca.crt")  # The first has the CA of `spec.tls` too.
-    files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": bundle}
-    files |= {CLEANUP_CERTIFICATE: cleanup.certificate, CLEANUP_KEY: cleanup.key}
-    return {name: base64.b64encode(text.encode()).decode() for name, text in files.items()}
+    cluster, life = gathered.cluster, timedelta(seconds=seconds)
+    files = await client_files(env, cluster.namespace, cluster.name, "postgres", cluster.now, life)
+    cleanup = await client_files(env, cluster.namespace, cluster.name, CLEANUP_LOGIN, cluster.now, life)
+    return secret_data(files | {CLEANUP_CERTIFICATE: cleanup["tls.crt"], CLEANUP_KEY: cleanup["tls.key"]})
 
 
 def _with_application_secret(template: JobTemplate, cluster: str) -> Object:
     """Build the Job with the application's login, which the clean-ups use."""
     manifest = job(template)
-    pod, items = manifest["spec"]["template"]["spec"], [{"key": key, "path": key} for key in ("uri", "ca.crt")]
-    secret = {"secretName": names.app_secret(cluster), "defaultMode": 0o440, "items": items}
-    pod["volumes"].append({"name": "app", "secret": secret})
-    pod["containers"][0]["volumeMounts"].append({"name": "app", "mountPath": CREDENTIALS_FOLDER})
+    volume = secret_volume("app", names.app_secret(cluster), ("uri", "ca.crt"))
+    mount_volume(manifest["spec"]["template"]["spec"], volume, CREDENTIALS_FOLDER)
     return manifest

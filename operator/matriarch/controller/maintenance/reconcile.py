@@ -6,16 +6,17 @@ import contextlib
 
 from matriarch.api.maintenance import MaintenanceRun, MaintenanceScheduleStatus
 from matriarch.controller.cluster import dependants
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.maintenance.gather import Gathered, gather, schedule_facts
 from matriarch.controller.maintenance.run import advance
 from matriarch.controller.maintenance.status import status_document, with_report, with_run
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import apply_status
 from matriarch.decide.maintenance.plan import plan_schedule, running
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.maintenance.window import next_opening
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.maintenance_spec import PROGRESS_KEY, RESULTS_KEY
 from matriarch.kube.errors import NotFound
 
@@ -60,7 +61,7 @@ async def _continue_run(env: Env, gathered: Gathered, run: MaintenanceRun) -> fl
 async def _end_run(env: Env, gathered: Gathered, run: MaintenanceRun, report: RunReport) -> None:
     namespace, name = gathered.cluster.namespace, gathered.run_name(run.number)
     status = with_report(gathered, run, report)
-    await _record(env, gathered, status, Verdict(Readiness.READY, "Scheduled", "Waiting for the next window."))
+    await _record(env, gathered, status, Verdict.ready("Scheduled", "Waiting for the next window."))
     reason, message = f"Maintenance{report.result}", f"{report.summary} See ConfigMap {name}."
     await env.recorder.record(gathered.found, reason, message, kind="Normal" if report.result == "Clean" else "Warning")
     for old in {r.config_map for r in gathered.schedule.status.reports} - {r.config_map for r in status.reports}:
@@ -74,7 +75,5 @@ async def _record(env: Env, gathered: Gathered, status: MaintenanceScheduleStatu
     document = status_document(gathered, status, verdict)
     if document != gathered.found.get("status"):
         # The precondition keeps a run from starting for a spec that has changed meanwhile.
-        target = {key: gathered.found["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
-        manifest = {"kind": "MaintenanceSchedule", "metadata": target, "status": document}
-        await env.kube.apply_status(manifest, manager=MANAGER)
+        await apply_status(env, gathered.found, document, if_same="resourceVersion")
     dependants.notify(env, gathered.found, document)

@@ -12,7 +12,6 @@ from matriarch.api.backup.drill import ANNOTATION as DRILL_REQUEST
 from matriarch.api.maintenance import MaintenanceRun
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Unavailable
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, read_job
 from matriarch.controller.jobs.status import is_stuck
@@ -26,7 +25,8 @@ from matriarch.decide.maintenance.log_review import LOG_TASKS, with_log_reviews
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import REVIEWS, review
 from matriarch.decide.maintenance.tasks import of_kind
-from matriarch.decide.waits import WaitState, await_job
+from matriarch.decide.objects import rfc3339, status_of
+from matriarch.decide.waits import WaitState
 from matriarch.jobs.maintenance_spec import PROGRESS_KEY, RESULTS_KEY
 from matriarch.kube.client import Object
 
@@ -62,7 +62,7 @@ async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: 
     namespace, now = gathered.cluster.namespace, gathered.cluster.now
     job = await read_job(env, namespace, name, gathered.schedule.metadata.uid, now)
     is_late = now >= datetime.fromisoformat(run.deadline)
-    awaited = await_job(job.job, job.result, "maintenance run", now, start_within=None, needs_result=True)
+    awaited = job.outcome("maintenance run", now)
     if awaited.state is WaitState.RUNNING:
         await clean_up(env, job, delete=run.stopped is not None)
         progress = awaited.message or (await _report_data(env, namespace, name)).get(PROGRESS_KEY) or "Starting the Job"
@@ -78,7 +78,7 @@ async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: 
         else:
             return run.model_copy(update={"job_seen": True})
     for pod in await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name}):
-        if (pod.get("status") or {}).get("phase") == "Running" and not is_stuck(pod, now):
+        if status_of(pod).get("phase") == "Running" and not is_stuck(pod, now):
             return run  # The Pod of a deleted Job still saves its results.
     await revoke_access(env, namespace, name)
     return run.model_copy(update={"job": None, "job_failure": failure, "progress": "Writing the report"})

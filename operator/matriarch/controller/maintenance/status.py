@@ -5,14 +5,14 @@ from __future__ import annotations
 from datetime import date, datetime
 
 from matriarch.api.maintenance import MaintenanceReport, MaintenanceRun, MaintenanceScheduleStatus, TaskStatus
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.maintenance.gather import Gathered
 from matriarch.controller.maintenance.job import job_tasks
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.maintenance.plan import Run, kept_reports, missed_window
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.maintenance.tasks import PERIODS, due_tasks
 from matriarch.decide.maintenance.window import next_opening
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
@@ -70,17 +70,14 @@ def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> M
 
 
 def status_document(gathered: Gathered, status: MaintenanceScheduleStatus, verdict: Verdict) -> Object:
-    metadata, now, window = gathered.schedule.metadata, gathered.cluster.now, gathered.window
+    now, window = gathered.cluster.now, gathered.window
     wanted = [*readiness_conditions(verdict), _maintained(gathered, status)]
     if gathered.schedule.spec.suspend:
         wanted.append(Condition("Suspended", "True", "BySpec", "spec.suspend is true."))
-    previous = (gathered.found.get("status") or {}).get("conditions") or ()
     document = {
         **status.model_dump(by_alias=True, exclude_none=True),
-        "observedGeneration": metadata.generation,
-        "phase": verdict.reason,
+        **common_status(gathered.found, verdict.reason, wanted, now),
         "nextWindow": rfc3339(next_opening(window, now).start) if window else None,
-        "conditions": conditions(previous, wanted, metadata.generation, rfc3339(now)),
     }
     return {key: value for key, value in document.items() if value not in (None, [])}
 

@@ -9,7 +9,7 @@ from matriarch.api.maintenance import MaintenanceScheduleSpec, MaintenanceWindow
 from matriarch.common.errors import Refused
 from matriarch.decide.maintenance.window import Window, closed_until, parse_window
 from matriarch.kube.client import Kube
-from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.kube.listing import list_if_installed
 
 
 def window_of(spec: MaintenanceScheduleSpec) -> Window:
@@ -20,10 +20,7 @@ def window_of(spec: MaintenanceScheduleSpec) -> Window:
 
 async def read_windows(kube: Kube, namespace: str, cluster: str, *, holding_restarts: bool = False) -> list[Window]:
     """Return the valid windows of the cluster's schedules, or only of those with `holdRestarts`."""
-    try:
-        schedules = await kube.list("MaintenanceSchedule", namespace)
-    except (NotFound, Forbidden):  # The operator was upgraded without its CRDs or permissions.
-        return []
+    schedules = await list_if_installed(kube, "MaintenanceSchedule", namespace)
     windows = []
     for spec in (MaintenanceScheduleSpec.model_validate(schedule["spec"]) for schedule in schedules):
         if spec.cluster == cluster and (spec.hold_restarts or not holding_restarts):

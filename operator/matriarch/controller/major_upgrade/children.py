@@ -13,14 +13,15 @@ from matriarch.controller.backup import store
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
-from matriarch.controller.schedule.drill_job import drill_volume
+from matriarch.controller.schedule.drill_job import temporary_copy
 from matriarch.decide.major_upgrade.facts import Step, Upgrade
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.resources import names
-from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, drill_job
+from matriarch.resources.backup import backup_resource
+from matriarch.resources.jobs.drill_job import FOLDER, drill_job
 from matriarch.resources.jobs.job import DEADLINE, MEMBER_PATH, job
 
 LEAST_DEADLINE = 1800
@@ -43,15 +44,8 @@ def backup_manifest(view: ClusterView, upgrade: Upgrade) -> Object:
     """Return the physical Backup of the current step, beside the WAL archive. It has no owner, so that it stays."""
     b = view.blueprint
     archive = b.defaults.wal_archive
-    return {
-        "kind": "Backup",
-        "metadata": {
-            "name": child_name(b.name, upgrade, upgrade.step),
-            "namespace": b.namespace,
-            "labels": {names.BACKUP_OF_LABEL: b.name},
-        },
-        "spec": {"cluster": b.name, "method": "physical", **({"store": archive.name} if archive else {})},
-    }
+    spec = {"cluster": b.name, "method": "physical", "store": archive.name if archive else None}
+    return backup_resource(b.namespace, child_name(b.name, upgrade, upgrade.step), spec)
 
 
 async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
@@ -95,10 +89,5 @@ async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
     task = replace(task, action="rehearse", volume="", copy=copy)
     template = job_template(env, context, location, task, name=name, owner=view.resource)
     settings = b.cluster.spec.upgrade_rehearsal or UpgradeRehearsal()
-    drill = DrillJobTemplate(
-        timeout=DEADLINE,
-        volume=drill_volume(settings.storage, backup),
-        requests=(settings.resources.requests if settings.resources else None) or {},
-        limits=(settings.resources.limits if settings.resources else None) or {},
-    )
+    drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE)
     return drill_job(replace(template, image=image), drill)

@@ -16,8 +16,8 @@ from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.major_upgrade.children import child_name
-from matriarch.controller.online_import.holds import import_hold
-from matriarch.decide.backup.outcome import BackupOutcome, backup_outcome
+from matriarch.controller.operations import import_hold
+from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.ha.lease import UPGRADE_PREFIX
 from matriarch.decide.major_upgrade.facts import (
     BACKUP_STEPS,
@@ -48,7 +48,7 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
     b, cluster = view.blueprint, view.facts
     upgrade, lease = from_status(b.cluster.status.major_upgrade), cluster.lease
     step = upgrade.step if upgrade is not None and upgrade.phase is Phase.RUNNING else None
-    primary = cluster.get(cluster.holder) if cluster.holder is not None else None
+    primary = cluster.primary
     hold = lease.filling if lease is not None and lease.suspended else None
     facts = UpgradeFacts(
         now=view.now.replace(microsecond=0),
@@ -71,7 +71,8 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
         job = await read_job(env, b.namespace, child_name(b.name, upgrade, step), b.cluster.metadata.uid, view.now)
         facts = replace(facts, job=job.job, result=job.result)
     elif step in BACKUP_STEPS:
-        facts = replace(facts, backup=await _read_backup(env, b.namespace, child_name(b.name, upgrade, step)))
+        name = child_name(b.name, upgrade, step)
+        facts = replace(facts, backup=backup_outcome(name, await env.kube.get("Backup", b.namespace, name)))
     elif step in (Step.WAIT, Step.STOP):
         busy = cluster.closed_for or str(find_holder(Operation(UPGRADE, b.name, view.now), cluster.operations) or "")
         facts = replace(
@@ -104,7 +105,3 @@ async def _awaited_import(view: ClusterView, version: str, step: Step | None, en
         return ""
     held = await import_hold(env, b.namespace, b.name)
     return held.message if held else ""
-
-
-async def _read_backup(env: Env, namespace: str, name: str) -> BackupOutcome:
-    return backup_outcome(name, await env.kube.get("Backup", namespace, name))

@@ -10,6 +10,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
 from matriarch.controller.major_upgrade import children
 from matriarch.controller.major_upgrade.gather import gather, to_status
+from matriarch.controller.writes import apply_status
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.major_upgrade.facts import STOPPED_STEPS, UPGRADED, Action, Phase, Step, Upgrade
@@ -78,9 +79,8 @@ async def _record(resource: Object, before: Upgrade | None, after: Upgrade | Non
     """Write the status if it changed, and an Event for each step. Raises Conflict if the resource has changed."""
     if after is None or after == before:
         return resource
-    target = {key: resource["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
-    change = {"kind": "DatabaseCluster", "metadata": target, "status": {"majorUpgrade": to_status(after)}}
-    resource = await env.kube.apply_status(change, manager=MANAGER)
+    status = {"majorUpgrade": to_status(after)}
+    resource = await apply_status(env, resource, status, manager=MANAGER, if_same="resourceVersion")
     if _position(before) != _position(after) and (before is None or before.message != after.message):
         failed = after.phase is not Phase.CANCELLED and after.reason not in (None, UPGRADED)
         reason = after.reason or "Upgrading"

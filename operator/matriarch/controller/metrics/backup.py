@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
 
-from matriarch.controller.backup.status import parse_time
 from matriarch.decide.backup.recoverable import current_gap
+from matriarch.decide.objects import parse_time, status_of
 
 # Reasons of BackupHealthy for a cluster whose user has created neither a schedule nor a Backup.
 _NOT_ASKED_FOR = ("", "NotConfigured", "NoBackup")
@@ -29,7 +29,7 @@ def backup_gauges(
 
     An unknown value is omitted, so that alerts can distinguish a missing metric from a bad value.
     """
-    phases = [(b.get("status") or {}).get("phase") for b in backups]
+    phases = [status_of(b).get("phase") for b in backups]
     found = {
         "matriarch_backup_failed": float(phases.count("Failed")),
         "matriarch_backup_running": float(phases.count("Running")),

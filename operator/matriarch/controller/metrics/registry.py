@@ -127,21 +127,7 @@ class Metrics:
                 self.seen.pop(place, None)
 
     def forget_schedule(self, namespace: str, name: str) -> None:
-        """Drop a schedule's metrics for all clusters. Its cluster is unknown once it is deleted or changed."""
-        for key in [k for k in self.schedules if (k[0], k[2]) == (namespace, name)]:
-            del self.schedules[key]
-
-    def forget_migration(self, namespace: str, name: str) -> None:
-        for key in [k for k in self.migrations if (k[0], k[2]) == (namespace, name)]:
-            del self.migrations[key]
-
-    def forget_search_index(self, namespace: str, name: str) -> None:
-        for key in [k for k in self.search_indexes if (k[0], k[2]) == (namespace, name)]:
-            del self.search_indexes[key]
-
-    def forget_import(self, namespace: str, name: str) -> None:
-        for key in [k for k in self.imports if (k[0], k[2]) == (namespace, name)]:
-            del self.imports[key]
+        forget(self.schedules, namespace, name)
 
     def text(self, gauges: dict[str, float], failing: Mapping[Key, float]) -> str:
         """Render all metrics.
@@ -198,6 +184,12 @@ class _Scrape:
 
     def collect(self) -> list[Metric]:
         return self.families
+
+
+def forget(gauges: dict[tuple[str, str, str], dict[str, float]], namespace: str, name: str) -> None:
+    """Drop a resource's gauges for all clusters. Its cluster is unknown once it is deleted or changed."""
+    for key in [k for k in gauges if (k[0], k[2]) == (namespace, name)]:
+        del gauges[key]
 
 
 def _gauges(labels: tuple[str, ...], values: Mapping[_LabelValues, Mapping[str, float]]) -> Iterator[Metric]:

@@ -10,17 +10,18 @@ from matriarch.api.migration import Migration, RehearsalSettings
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.job import MIGRATION
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.migration.gather import child_name
-from matriarch.controller.schedule.drill_job import drill_volume
+from matriarch.controller.schedule.drill_job import temporary_copy
 from matriarch.decide.migration.facts import Run, Step
+from matriarch.decide.objects import child_metadata
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
 from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
 from matriarch.resources import names, sqlite
-from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, drill_job
+from matriarch.resources.backup import MIGRATION, backup_resource
+from matriarch.resources.jobs.drill_job import FOLDER, drill_job
 from matriarch.resources.jobs.job import DEADLINE, job
 from matriarch.resources.jobs.migration_job import MigrationJobTemplate, ToolLogin, migration_job
 
@@ -80,13 +81,7 @@ def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, clus
         folder=FOLDER,
     )
     settings = migration.spec.rehearsal or RehearsalSettings()
-    resources = settings.resources
-    drill = DrillJobTemplate(
-        timeout=DEADLINE,
-        volume=drill_volume(settings.storage, backup),
-        requests=(resources.requests if resources else None) or {},
-        limits=(resources.limits if resources else None) or {},
-    )
+    drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE)
     template = job_template(env, cluster, location, task, name=child_name(migration, run, Step.REHEARSE), owner=found)
     return drill_job(template, drill)
 
@@ -109,27 +104,17 @@ def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
 
 def backup_manifest(migration: Migration, run: Run) -> Object:
     """Return the Backup before the deploy. It has no owner, so it outlives the Migration."""
-    spec = migration.spec
-    chosen = {"store": spec.backup.store} if spec.backup and spec.backup.store else {}
-    return {
-        "kind": "Backup",
-        "metadata": {
-            "name": child_name(migration, run),
-            "namespace": migration.metadata.namespace,
-            "labels": {names.BACKUP_OF_LABEL: spec.cluster},
-            "annotations": {MIGRATION: migration.metadata.name},
-        },
-        "spec": {"cluster": spec.cluster, "target": "primary", **chosen},
-    }
+    metadata, settings = migration.metadata, migration.spec.backup
+    spec = {"cluster": migration.spec.cluster, "target": "primary", "store": settings.store if settings else None}
+    return backup_resource(metadata.namespace, child_name(migration, run), spec, {MIGRATION: metadata.name})
 
 
 def restore_manifest(migration: Migration, run: Run) -> Object:
     """Return the Restore after a failed deploy. It is deleted with the Migration, when the application starts again."""
-    name, cluster, metadata = child_name(migration, run), migration.spec.cluster, migration.metadata
-    owner = {"apiVersion": migration.api_version, "kind": "Migration", "name": metadata.name, "uid": metadata.uid}
+    name, cluster = child_name(migration, run), migration.spec.cluster
     return {
         "kind": "Restore",
-        "metadata": {"name": name, "namespace": metadata.namespace, "ownerReferences": [owner]},
+        "metadata": child_metadata(migration.reference, name, controller=False),
         "spec": {
             "source": {"backup": {"name": name}},
             "target": {"cluster": cluster},

@@ -10,26 +10,28 @@ from matriarch.api.migration import Migration
 from matriarch.api.model import refusals
 from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import parse_time
-from matriarch.controller.database.availability import is_changing_data
+from matriarch.controller.database.availability import is_changing_data, unsupported
+from matriarch.controller.database.spec import list_databases, managers
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
 from matriarch.controller.migration import topology
-from matriarch.controller.migration.extensions import awaited_extensions
 from matriarch.controller.migration.status import read_run
-from matriarch.controller.online_import.holds import import_hold
+from matriarch.controller.operations import import_hold
 from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
+from matriarch.decide.database.libraries import restart_message
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run
 from matriarch.decide.migration.revision import current_revision
+from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
 from matriarch.decide.operations.resources import operations_of
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
+from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.resources.jobs.job import job_name
 from matriarch.resources.jobs.migration_job import SOURCE_CONTAINER
 
@@ -54,10 +56,8 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     if spec.source.config_map is not None:
         config_map = await env.kube.get("ConfigMap", metadata.namespace, spec.source.config_map.name)
     run, resolve = read_run(migration.status.run), metadata.annotations.get(RESOLVE)
-    others = [r for r in cluster.restores if not _is_owned_by(r, metadata.uid)]
-    completed = [
-        r["status"].get("finishedAt") for r in others if (r.get("status") or {}).get("phase") == Phase.COMPLETE
-    ]
+    others = [r for r in cluster.restores if not is_owned_by(r, metadata.uid)]
+    completed = [r["status"].get("finishedAt") for r in others if status_of(r).get("phase") == Phase.COMPLETE]
     # No run starts beside these two. It queues for the others once it has a number.
     own = Operation(MIGRATION, metadata.name, cluster.now, ALL - {RESTORE, HIBERNATION})
     holder = find_holder(own, operations_of(filter(None, [*others, cluster.cluster_object]), cluster.now))
@@ -89,7 +89,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     facts = replace(
         facts,
         workloads=await read_workloads(env, metadata.namespace, selector, ends=True) if selector else (),
-        backup=backup_outcome(name, next((b for b in cluster.backups if b["metadata"]["name"] == name), None)),
+        backup=backup_outcome(name, cluster.backup_named(name)),
         restore=_child(name, cluster.restores),
     )
     if run.step not in JOB_STEPS:
@@ -110,7 +110,7 @@ async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, en
     facts = replace(
         facts,
         job=job.job,
-        job_has_pods=any(_may_run(pod) and not is_stuck(pod, cluster.now) for pod in pods),
+        job_has_pods=any(not has_ended(pod) and not is_stuck(pod, cluster.now) for pod in pods),
         result=job.result or unreadable,
         untouched=report is not None and report.untouched,
         pending=pending,
@@ -119,14 +119,10 @@ async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, en
     return Gathered(facts, cluster, job, report)
 
 
-def _may_run(pod: Object) -> bool:
-    return (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed")
-
-
 def _source_failure(pods: list[Object]) -> Result | None:
     """Return the error of the init container that copies the migrations out of the image, if it failed."""
     for pod in pods:
-        for container in (pod.get("status") or {}).get("initContainerStatuses") or ():
+        for container in status_of(pod).get("initContainerStatuses") or ():
             ended = (container.get("state") or {}).get("terminated") or {}
             if container["name"] == SOURCE_CONTAINER and ended.get("exitCode"):
                 cause = " ".join((ended.get("message") or ended.get("reason") or "").split())[:500]
@@ -153,25 +149,25 @@ def _obstacle(
 ) -> Verdict | None:
     spec, name = migration.spec, migration.spec.cluster
     if invalid := refusals(spec, "spec"):
-        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(invalid))
+        return Verdict.stalled("InvalidSpec", "; ".join(invalid))
     if cluster.cluster is None:
-        return Verdict(Readiness.WORKING, "MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
+        return Verdict.working("MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
     if (refused := topology.unsupported(migration, cluster)) is not None:
         return refused
     if spec.source.config_map is not None and config_map is None:
         message = f"There is no ConfigMap {spec.source.config_map.name} in this namespace."
-        return Verdict(Readiness.WORKING, "MissingConfigMap", message)
+        return Verdict.working("MissingConfigMap", message)
     store = spec.backup.store if spec.backup else None
     if spec.backs_up and context.cluster_store_location(cluster, store) is None:
         message = (
             f"DatabaseCluster {name} has no backup store{f' named {store}' if store else ''}. Add one to its "
             "spec.backup.stores, or set backup.enabled to false in this Migration."
         )
-        return Verdict(Readiness.STALLED, "NoStore", message)
+        return Verdict.stalled("NoStore", message)
     if holder is not None:
         return waiting_for(holder, "ClusterNotReady")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
-        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
+        return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None
 
 
@@ -179,10 +175,31 @@ def _child(name: str, candidates: tuple[Object, ...]) -> ChildFacts:
     found = next((c for c in candidates if c["metadata"]["name"] == name), None)
     if found is None:
         return ChildFacts(name=name)
-    status = found.get("status") or {}
-    message = next((c.get("message") for c in status.get("conditions") or () if c["type"] == "Ready"), None)
-    return ChildFacts(name=name, phase=Phase(status.get("phase") or Phase.PENDING), message=message or "")
+    phase = Phase(status_of(found).get("phase") or Phase.PENDING)
+    return ChildFacts(name=name, phase=phase, message=condition_of(found, "Ready").get("message", ""))
 
 
-def _is_owned_by(obj: Object, uid: str) -> bool:
-    return any(ref["uid"] == uid for ref in obj["metadata"].get("ownerReferences") or ())
+async def awaited_extensions(cluster: BackupContext, env: Env) -> str | None:
+    """Return a message about the extensions that a Database declares and has yet to install, or None.
+
+    A Migration does not wait for the whole Database, whose policies and roles may in turn need the migration. A
+    stalled Database will install only the extensions that wait for a restart, and the migrations may not need the rest.
+    """
+    if cluster.cluster is None or cluster.defaults is None or unsupported(cluster.cluster):
+        return None
+    database = managers(await list_databases(env, cluster.cluster)).get(cluster.defaults.database)
+    if database is None:
+        return None
+    installed = database.status.extensions or {}
+    missing = [
+        extension.name
+        for extension in database.spec.extensions or ()
+        if extension.name not in installed or extension.version not in (None, installed[extension.name])
+    ]
+    status = database.status
+    cause = next((c.message or "" for c in status.conditions if (c.type, c.status) == ("Ready", "False")), "")
+    if status.phase == Readiness.STALLED and status.observed_generation == database.metadata.generation:
+        missing = [name for name in missing if restart_message(EXTENSION_LIBRARIES.get(name, name)) in cause]
+    if not missing:
+        return None
+    return f"Waiting for Database {database.metadata.name} to install {', '.join(missing)}. {cause}".strip()

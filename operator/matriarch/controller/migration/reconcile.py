@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from matriarch.api.migration import Migration
 from matriarch.controller.backup.restorability import record_attempt
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
-from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.migration import children, topology
 from matriarch.controller.migration.gather import Gathered, gather
 from matriarch.controller.migration.status import migration_gauges, migration_status
@@ -17,9 +17,11 @@ from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application
+from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.migration.advice import RESOLVE
 from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, Step
 from matriarch.decide.migration.plan import plan_migration
+from matriarch.decide.objects import status_of
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 
@@ -35,7 +37,7 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     """Reconcile one Migration, and return the seconds until its next reconcile."""
     found = await env.kube.get("Migration", key.namespace, key.name)
     if found is None or found["metadata"].get("deletionTimestamp"):
-        METRICS.forget_migration(key.namespace, key.name)
+        forget(METRICS.migrations, key.namespace, key.name)
         await application.restart_workloads(env, key.namespace)
         return None
     migration = Migration.model_validate(found)
@@ -43,10 +45,8 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     busy = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
     run = gathered.facts.run
     if run is not None and run.step is Step.REHEARSE:
-        files = {b["metadata"]["name"]: (b.get("status") or {}).get("backupName") for b in gathered.cluster.backups}
-        await record_attempt(
-            env, key.namespace, files.get(gathered.facts.backup.name), gathered.job.report, "A rehearsal"
-        )
+        file = status_of(gathered.cluster.backup_named(gathered.facts.backup.name)).get("backupName")
+        await record_attempt(env, key.namespace, file, gathered.job.report, "A rehearsal")
     may_wait = run is not None and run.step in (Step.CHECK, Step.DEPLOY) and not gathered.job.active
     async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
         gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
@@ -95,20 +95,16 @@ async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPl
     if run is not None and run.step is Step.DEPLOY and _position(gathered.facts) != _position(plan):
         # This comes first, because the status lets the cluster's next Migration create the same login.
         await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster)
-    metadata, previous = found["metadata"], found.get("status") or {}
+    metadata, previous = found["metadata"], status_of(found)
     resolve = (metadata.get("annotations") or {}).get(RESOLVE)
     status = migration_status(found, gathered.facts, plan, gathered.report, resolve=resolve)
     METRICS.migrations[metadata["namespace"], found["spec"]["cluster"], metadata["name"]] = migration_gauges(status)
     if status == previous:
         return found
     # The precondition keeps a plan from being recorded for a spec that has changed meanwhile.
-    target = {key: metadata[key] for key in ("name", "namespace", "resourceVersion")}
-    found = await env.kube.apply_status({"kind": "Migration", "metadata": target, "status": status}, manager=MANAGER)
+    found = await apply_status(env, found, status, if_same="resourceVersion")
     if _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
-        stalled = plan.verdict.standing is Readiness.STALLED
-        await env.recorder.record(
-            found, plan.verdict.reason, plan.verdict.message, kind="Warning" if stalled else "Normal"
-        )
+        await record_verdict(env, found, plan.verdict)
     return found
 
 

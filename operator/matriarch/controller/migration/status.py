@@ -6,46 +6,32 @@ from dataclasses import asdict
 from datetime import datetime
 from typing import Any
 
+from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from matriarch.api.migration import MigrationRun
 from matriarch.common.jsonclass import encode
-from matriarch.controller.backup.status import parse_time, rfc3339
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
-from matriarch.decide.migration.facts import Failure, MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.verdict import Readiness
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
 
+_RUN = TypeAdapter(Run)
 _KEPT_BETWEEN_RUNS = ("history", "resolved", "invalidIndexes")
 
 
 def read_run(stored: MigrationRun | None) -> Run | None:
-    if stored is None:
-        return None
-    return Run(
-        number=stored.number,
-        revision=stored.revision,
-        started_at=datetime.fromisoformat(stored.started_at),
-        finished_at=parse_time(stored.finished_at),
-        step=Step(stored.step) if stored.step else None,
-        step_started_at=parse_time(stored.step_started_at),
-        created=bool(stored.created),
-        check_only=bool(stored.check_only),
-        resolve=stored.resolve,
-        selector=stored.selector,
-        may_restore=bool(stored.may_restore),
-        restored=bool(stored.restored),
-        error=Failure(stored.error.reason or "", stored.error.message or "") if stored.error else None,
-    )
+    return _RUN.validate_python(stored.model_dump(exclude_none=True)) if stored is not None else None
 
 
 def migration_status(
     found: Object, facts: MigrationFacts, plan: MigrationPlan, report: MigrationResult | None, *, resolve: str | None
 ) -> Object:
     """Return the whole status. `report` is from the current step's Job, and `resolve` is the annotation's value."""
-    previous, before, run = found.get("status") or {}, facts.run, plan.run
+    previous, before, run = status_of(found), facts.run, plan.run
     is_new = run is not None and (before is None or before.number != run.number)
     status = {key: value for key, value in previous.items() if not is_new or key in _KEPT_BETWEEN_RUNS}
     if run is not None:
@@ -55,16 +41,13 @@ def migration_status(
         status |= _step_results(facts, before, report)
     if resolve is None:  # so that the same value can be set again later
         status.pop("resolved", None)
-    generation = found["metadata"]["generation"]
-    status["observedGeneration"] = generation
-    status["phase"] = str(_phase(plan))
     wanted = readiness_conditions(plan.verdict)
     if plan.verdict.standing is Readiness.STALLED:
         wanted.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
     if indexes := status.get("invalidIndexes"):
         message = f"Queries cannot use these indexes: {', '.join(indexes)}. Run REINDEX INDEX CONCURRENTLY on each."
         wanted.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
-    status["conditions"] = conditions(previous.get("conditions") or (), wanted, generation, rfc3339(facts.now))
+    status |= common_status(found, _phase(plan), wanted, facts.now)
     return {key: value for key, value in status.items() if value not in (None, [])}
 
 

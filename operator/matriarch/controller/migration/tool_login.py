@@ -21,6 +21,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.migration.gather import child_name
 from matriarch.decide.migration.facts import Run, Step
+from matriarch.decide.objects import child_metadata
 from matriarch.postgres.temporary_login import TOOL_LOGIN, create_tool_login, drop_login
 from matriarch.resources import names
 from matriarch.resources.jobs.job import DEADLINE
@@ -39,7 +40,7 @@ async def grant_tool_login(env: Env, migration: Migration, run: Run, cluster: Ba
     application = await env.kube.get("Secret", cluster.namespace, names.app_secret(cluster.name))
     if application is None or cluster.cluster_object is None or cluster.defaults is None:
         return None
-    name, metadata = child_name(migration, run, Step.DEPLOY), migration.metadata
+    name = child_name(migration, run, Step.DEPLOY)
     login = Login(user=TOOL_LOGIN, password=pki.new_password(), database=cluster.defaults.database)
     statements = create_tool_login(
         login.password,
@@ -56,11 +57,10 @@ async def grant_tool_login(env: Env, migration: Migration, run: Run, cluster: Ba
     except (Unavailable, asyncpg.PostgresError) as error:
         log.warning("cannot create the login of Job %s: %s", name, safe_error_text(error))
         return None
-    owner = {"apiVersion": migration.api_version, "kind": "Migration", "name": metadata.name, "uid": metadata.uid}
     authority, poolers = pki.text(application, "ca.crt"), pooler_suffixes(application)
     secret = {
         "kind": "Secret",
-        "metadata": {"name": name, "namespace": cluster.namespace, "ownerReferences": [owner]},
+        "metadata": child_metadata(migration.reference, name, controller=False),
         "data": application["data"] | credential_data(cluster.name, cluster.namespace, login, authority, poolers),
     }
     await create_if_absent(env, secret)

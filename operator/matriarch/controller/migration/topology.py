@@ -11,7 +11,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
 from matriarch.decide.migration.facts import Run, Step
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.topology_spec import Topology
 from matriarch.topology.engine import Operation
 
@@ -30,7 +30,7 @@ def unsupported(migration: Migration, cluster: BackupContext) -> Verdict | None:
     message = (
         f"A multi-primary or sharded cluster does not support {' or '.join(options)}. Remove it from the Migration."
     )
-    return Verdict(Readiness.STALLED, "InvalidSpec", message)
+    return Verdict.stalled("InvalidSpec", message)
 
 
 def settings_digest(cluster: BackupContext) -> str | None:

@@ -6,14 +6,14 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.online_import import Import
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.controller.database.availability import is_replica, not_writable, unsupported
+from matriarch.controller.database.availability import not_writable, unsupported
 from matriarch.controller.database.pooler import record_row_security, resets_sessions
 from matriarch.controller.env import Env
-from matriarch.controller.online_import.holds import list_imports
 from matriarch.decide.online_import.holds import rival
 from matriarch.decide.security.pooler import ROW_SECURITY
 from matriarch.jobs.import_spec import PoolerPod
 from matriarch.kube.client import Object
+from matriarch.kube.listing import list_if_installed
 
 
 def cluster_names(resource: Import) -> dict[str, str]:
@@ -31,7 +31,7 @@ async def read_clusters(env: Env, resource: Import) -> dict[str, DatabaseCluster
         clusters[side] = cluster = DatabaseCluster.model_validate(found)
         if cluster.is_sqlite:
             raise Refused(f"{name} is a SQLite cluster. Use `matriarch move`.", reason="UnsupportedCluster")
-        if unsupported(cluster) or is_replica(cluster):
+        if unsupported(cluster) or cluster.is_replica:
             message = f"{name} is a replica, multi-primary or sharded cluster, or a member of one."
             raise Refused(f"{message} An Import needs ordinary clusters.", reason="UnsupportedCluster")
     return clusters
@@ -45,7 +45,7 @@ async def deleted_sides(env: Env, resource: Import) -> tuple[str, ...]:
 async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -> None:
     """Raise Refused or Unavailable unless the first worker may start."""
     namespace = found["metadata"]["namespace"]
-    if other := rival(found, await list_imports(env, namespace)):
+    if other := rival(found, await list_if_installed(env.kube, "Import", namespace)):
         raise Refused(f"Import {other} uses one of these clusters. Finish or delete it.", reason="Conflict")
     owners = {side: fill(cluster.name, cluster.spec).owner for side, cluster in clusters.items()}
     if len(set(owners.values())) > 1:

@@ -96,7 +96,7 @@ class ImportCredentials:
 
     async def _superuser(self, cluster: DatabaseCluster, stored: Endpoint | None) -> Endpoint:
         authority = await self._generated(names.authority(cluster.name))
-        signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+        signer = pki.pair_in(authority)
         # Only a cluster with `superuserAccess` asks for a password.
         password = pki.text(await self._secret(names.superuser_secret(cluster.name)), "password").strip() or "unused"
         # A subscription stores the replication password, so that must survive the loss of the worker's Secret.

@@ -14,6 +14,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster.objects.drift import comparable, is_there
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.online_import.credentials import ImportCredentials
+from matriarch.decide.objects import is_owned_by, labels_of, secret_data
 from matriarch.jobs.import_spec import CONFIG_KEY, REPORT_KEY, REQUEST_KEY, Config, Report, Request
 from matriarch.kube.client import Object
 from matriarch.postgres.import_route import ROUTE_KEY, Route, route_secret
@@ -50,7 +51,7 @@ class ImportObjects:
         """Pass a request to an existing worker, which keeps its configuration."""
         secret = await self._own("Secret")
         if secret is not None and pki.text(secret, REQUEST_KEY) != _json(request):
-            data = online_import.encoded({REQUEST_KEY: _json(request)})
+            data = secret_data({REQUEST_KEY: _json(request)})
             await self._env.kube.patch("Secret", self._namespace, self._name, {"data": data})
 
     async def remove_worker(self) -> None:
@@ -74,8 +75,8 @@ class ImportObjects:
     async def _apply(self, desired: Object) -> None:
         kind, name = desired["kind"], desired["metadata"]["name"]
         found = await self._env.kube.get(kind, self._namespace, name)
-        if found is not None and not self._is_own(found):
-            other = (found["metadata"].get("labels") or {}).get(online_import.IMPORT_OF)
+        if found is not None and not is_owned_by(found, self._resource.metadata.uid):
+            other = labels_of(found).get(online_import.IMPORT_OF)
             if other != self._resource.metadata.name:
                 advice = f"Delete Import {other} once no client needs its route." if other else "Rename it."
                 raise Refused(f"{kind} {name} already exists. {advice}", reason="NameTaken")
@@ -90,10 +91,7 @@ class ImportObjects:
 
     async def _own(self, kind: str, name: str = "") -> Object | None:
         found = await self._env.kube.get(kind, self._namespace, name or self._name)
-        return found if found is not None and self._is_own(found) else None
-
-    def _is_own(self, found: Object) -> bool:
-        return any(ref["uid"] == self._resource.metadata.uid for ref in found["metadata"].get("ownerReferences") or ())
+        return found if found is not None and is_owned_by(found, self._resource.metadata.uid) else None
 
 
 def _json(value: object) -> str:

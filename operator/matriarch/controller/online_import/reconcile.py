@@ -12,7 +12,7 @@ from matriarch.api.model import refusals
 from matriarch.api.online_import import Import
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.env import Env
-from matriarch.controller.metrics.registry import METRICS
+from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.online_import import clusters
 from matriarch.controller.online_import.credentials import ImportCredentials
 from matriarch.controller.online_import.objects import ImportObjects
@@ -20,9 +20,11 @@ from matriarch.controller.online_import.status import notify_clusters, worker_ve
 from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.writes import set_finalizer
+from matriarch.decide.objects import has_finalizer, status_of
 from matriarch.decide.online_import.stages import DELETED, RETRY, VERIFY
 from matriarch.decide.operations.holder import CUTOVER, IMPORT, Operation, find_holder, waiting_for
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.import_spec import Report, Request
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
@@ -36,20 +38,20 @@ CLEANUP_TIMEOUT = 300.0
 @reconciles("Import")
 async def reconcile_import(key: Key, env: Env) -> float | None:
     found = await env.kube.get("Import", key.namespace, key.name)
-    if found is None or ("deletionTimestamp" in found["metadata"] and not _has_finalizer(found)):
-        METRICS.forget_import(key.namespace, key.name)
+    if found is None or ("deletionTimestamp" in found["metadata"] and not has_finalizer(found, FINALIZER)):
+        forget(METRICS.imports, key.namespace, key.name)
         return None
     resource = Import.model_validate(found)
     objects = ImportObjects(env, resource)
     report = await objects.read_report()
-    fields = report.status if report and report.status else found.get("status") or {}
+    fields = report.status if report and report.status else status_of(found)
     if resource.metadata.deletion_timestamp and await _may_release(env, found, resource, report, fields):
         await objects.remove_worker()
-        await _set_finalizer(env, found, present=False)
+        await set_finalizer(env, found, FINALIZER, present=False)
         notify_clusters(env, resource)
         return 0
     # GitOps tools create a finished Import again, without its status.
-    is_record = resource.spec.stage == "Finished" and "phase" not in fields and not _has_finalizer(found)
+    is_record = resource.spec.stage == "Finished" and "phase" not in fields and not has_finalizer(found, FINALIZER)
     if is_record or "Finished" in (fields.get("phase"), resource.status.phase):
         await _keep_finished(env, found, resource, {**fields, "phase": "Finished"})
         return FINISHED_POLL
@@ -58,7 +60,9 @@ async def reconcile_import(key: Key, env: Env) -> float | None:
     is_new = report is None or report.request != request.id
     cuts_over = is_new and request.stage == "CutOver" and fields.get("phase") in ("Following", "Copied")
     names = clusters.cluster_names(resource).values()
-    async with admission(env, key.namespace, *names, needed=cuts_over or not _has_finalizer(found)) as operations:
+    async with admission(
+        env, key.namespace, *names, needed=cuts_over or not has_finalizer(found, FINALIZER)
+    ) as operations:
         holder = find_holder(Operation(CUTOVER if cuts_over else IMPORT, key.name, env.now()), operations)
         if holder is not None:  # a worker continues with its previous request
             obstacle: Verdict | None = waiting_for(holder, "ClusterNotReady")
@@ -84,19 +88,19 @@ async def _run_worker(env: Env, found: Object, resource: Import, request: Reques
     """Return the obstacle, if there is one. It never stops a running worker, which must still cap the slot."""
     try:
         if problems := refusals(resource.spec, "spec"):
-            return Verdict(Readiness.STALLED, "InvalidSpec", " ".join(problems))
+            return Verdict.stalled("InvalidSpec", " ".join(problems))
         both = await clusters.read_clusters(env, resource)
-        if not _has_finalizer(found):
+        if not has_finalizer(found, FINALIZER):
             await clusters.admit(env, found, both)
             await clusters.inherit_session_reset(env, both)
-            await _set_finalizer(env, found, present=True)
+            await set_finalizer(env, found, FINALIZER, present=True)
         await ImportObjects(env, resource).apply_worker(both, request)
     except (Refused, Unavailable) as error:
         if error.reason == "Unavailable":  # the API server
             raise
-        return Verdict(Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING, error.reason, str(error))
+        return Verdict.from_error(error)
     except (Forbidden, Invalid) as error:
-        return Verdict(Readiness.STALLED, "ObjectRefused", str(error))
+        return Verdict.stalled("ObjectRefused", str(error))
     return None
 
 
@@ -106,13 +110,13 @@ async def _keep_finished(env: Env, found: Object, resource: Import, fields: Obje
     message = "It was created in stage Finished, so nothing was imported or checked."
     if writable:
         message = f"The {writable} accepts writes. The other side is read-only and no longer updated."
-    await write_status(env, found, Verdict(Readiness.READY, "Finished", message), fields)
-    if _has_finalizer(found):
+    await write_status(env, found, Verdict.ready("Finished", message), fields)
+    if has_finalizer(found, FINALIZER):
         await objects.remove_worker()
         if live := clusters.cluster_names(resource).get(writable or ""):
             await objects.remove_route(live)
         if current := await env.kube.get("Import", resource.metadata.namespace, resource.metadata.name):
-            await _set_finalizer(env, current, present=False)
+            await set_finalizer(env, current, FINALIZER, present=False)
     closed = "target" if writable == "source" else "source"
     with suppress(Refused, Unavailable):  # the closed cluster has usually been deleted
         both = await clusters.read_clusters(env, resource)
@@ -134,14 +138,3 @@ async def _may_release(env: Env, found: Object, resource: Import, report: Report
     )
     await env.recorder.record(found, "CleanupIncomplete", message, kind="Warning")
     return True
-
-
-def _has_finalizer(found: Object) -> bool:
-    return FINALIZER in (found["metadata"].get("finalizers") or ())
-
-
-async def _set_finalizer(env: Env, found: Object, *, present: bool) -> None:
-    metadata = found["metadata"]
-    others = [name for name in metadata.get("finalizers") or () if name != FINALIZER]
-    change = {"resourceVersion": metadata["resourceVersion"], "finalizers": others + [FINALIZER] * present}
-    await env.kube.patch("Import", metadata["namespace"], metadata["name"], {"metadata": change})

@@ -6,12 +6,12 @@ from datetime import datetime
 
 from matriarch.api.online_import import DEFAULT_WAL_CAP, Import
 from matriarch.common.units import quantity
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.cluster import dependants
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.online_import.clusters import cluster_names
-from matriarch.decide.conditions import conditions, readiness_conditions
+from matriarch.controller.writes import apply_status, record_verdict
+from matriarch.decide.conditions import common_status, readiness_conditions
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.import_spec import Report, Request
@@ -24,17 +24,16 @@ REPORT_EXPIRY = 90.0  # seconds
 def worker_verdict(name: str, report: Report | None, request: Request, now: datetime) -> Verdict:
     if report is None or now.timestamp() - report.time > REPORT_EXPIRY:
         message = f"Waiting for the worker. If this lasts, see `kubectl describe pod -l {IMPORT_OF}={name}`."
-        return Verdict(Readiness.WORKING, "WorkerUnavailable", message)
+        return Verdict.working("WorkerUnavailable", message)
     if report.request != request.id:
-        return Verdict(Readiness.WORKING, "Starting", "Waiting for the worker to take up the request.")
+        return Verdict.working("Starting", "Waiting for the worker to take up the request.")
     return Verdict(Readiness(report.readiness), report.reason, report.message)
 
 
 async def write_status(env: Env, found: Object, verdict: Verdict, fields: Object) -> None:
     resource, previous = Import.model_validate(found), found.get("status") or {}
-    metadata, now = resource.metadata, rfc3339(env.now())
-    stored = conditions(previous.get("conditions") or (), readiness_conditions(verdict), metadata.generation, now)
-    status = {"phase": "NotStarted", **fields, "observedGeneration": metadata.generation, "conditions": stored}
+    metadata = resource.metadata
+    status = fields | common_status(found, fields.get("phase", "NotStarted"), readiness_conditions(verdict), env.now())
     if RETRY in metadata.annotations:
         status["observedRetry"] = metadata.annotations[RETRY][:256]
     METRICS.imports[metadata.namespace, resource.spec.cluster, metadata.name] = import_gauges(
@@ -42,14 +41,12 @@ async def write_status(env: Env, found: Object, verdict: Verdict, fields: Object
     )
     if status == previous:
         return
-    target = {key: found["metadata"][key] for key in ("name", "namespace", "uid")}
-    await env.kube.apply_status({"kind": "Import", "metadata": target, "status": status}, manager=MANAGER)
-    if stored != previous.get("conditions"):
+    await apply_status(env, found, status, if_same="uid")
+    if status["conditions"] != previous.get("conditions"):
         notify_clusters(env, resource)
     is_new = verdict.reason not in {each.reason for each in resource.status.conditions}
     if is_new and verdict.standing is not Readiness.WORKING:
-        is_ready = verdict.standing is Readiness.READY
-        await env.recorder.record(found, verdict.reason, verdict.message, kind="Normal" if is_ready else "Warning")
+        await record_verdict(env, found, verdict)
 
 
 def notify_clusters(env: Env, resource: Import) -> None:

@@ -16,9 +16,11 @@ from matriarch.common.errors import MatriarchError
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
 from matriarch.decide.migration.plan import holds_application
+from matriarch.decide.objects import has_ended, labels_of, status_of
 from matriarch.decide.restore.facts import Workload
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.kube.listing import list_if_installed
 from matriarch.resources.names import MANAGED_BY
 
 KINDS = ("Deployment", "StatefulSet")
@@ -44,7 +46,7 @@ async def read_workloads(env: Env, namespace: str, labels: Mapping[str, str], *,
     for kind in KINDS:
         for obj in await env.kube.list(kind, namespace, labels):
             # In the list request an empty label value matches any value, so compare the labels again.
-            its = obj["metadata"].get("labels") or {}
+            its = labels_of(obj)
             if _is_ours(obj) or any(its.get(k) != v for k, v in labels.items()):
                 continue
             pods = await _pods(env, namespace, obj) if ends else 0
@@ -60,16 +62,16 @@ async def _pods(env: Env, namespace: str, workload: Object) -> int:
     chosen = ((workload.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}
     pods = await env.kube.list("Pod", namespace, chosen) if chosen else []
     ending = (p for p in pods if p["metadata"].get("deletionTimestamp"))
-    return sum(1 for p in ending if (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed"))
+    return sum(1 for p in ending if not has_ended(p))
 
 
 def _is_ours(obj: Object) -> bool:
     key, _, value = MANAGED_BY.partition("=")
-    return bool((obj["metadata"].get("labels") or {}).get(key) == value)
+    return bool(labels_of(obj).get(key) == value)
 
 
 def _workload(kind: str, obj: Object, pods: int) -> Workload:
-    metadata, status = obj["metadata"], obj.get("status") or {}
+    metadata, status = obj["metadata"], status_of(obj)
     # The status is stale until the workload's controller has observed the latest change.
     stale = int(status.get("observedGeneration") or 0) < int(metadata.get("generation") or 0)
     return Workload(
@@ -153,13 +155,9 @@ async def running_restores(env: Env, namespace: str | None) -> frozenset[str]:
 
 async def _running_migrations(env: Env, namespace: str | None) -> frozenset[str]:
     """Return the uids of the Migrations whose current step needs the application stopped."""
-    try:
-        migrations = await env.kube.list("Migration", namespace)
-    except (Forbidden, NotFound):  # the CRDs or the RBAC are from a release without this kind
-        return frozenset()
+    migrations = await list_if_installed(env.kube, "Migration", namespace)
     return frozenset(
         m["metadata"]["uid"]
         for m in migrations
-        if holds_application(((m.get("status") or {}).get("run") or {}).get("step"))
-        and not m["metadata"].get("deletionTimestamp")
+        if holds_application((status_of(m).get("run") or {}).get("step")) and not m["metadata"].get("deletionTimestamp")
     )

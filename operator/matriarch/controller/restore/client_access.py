@@ -20,6 +20,7 @@ from matriarch.controller.jobs.lifecycle import delete_stuck_pods
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.restore import application
 from matriarch.decide.cluster import hibernation
+from matriarch.decide.objects import annotations_of, has_ended, status_of
 from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.kube.client import Object
@@ -57,10 +58,10 @@ async def update_client_access(resource: Object, env: Env) -> tuple[str, str]:
 
 async def _is_left_empty(resource: Object, env: Env) -> bool:
     """Return whether an earlier resource of this name was deleted before its initial data was loaded."""
-    if (resource.get("status") or {}).get("bootstrap"):
+    if status_of(resource).get("bootstrap"):
         return False
     lease = await env.kube.get("Lease", resource["metadata"]["namespace"], resource["metadata"]["name"])
-    return lease is not None and (lease["metadata"].get("annotations") or {}).get(names.AWAITS_DATA) == "true"
+    return lease is not None and annotations_of(lease).get(names.AWAITS_DATA) == "true"
 
 
 def _document(config: Object | None) -> Object:
@@ -78,7 +79,7 @@ async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
         here = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
         if not here or is_finished(found) or metadata.get("deletionTimestamp"):
             continue
-        steps = {s.get("name"): s.get("state") for s in (found.get("status") or {}).get("steps") or ()}
+        steps = {s.get("name"): s.get("state") for s in status_of(found).get("steps") or ()}
         known = {Step(n): StepState(s) for n, s in steps.items() if n in set(Step) and s in set(StepState)}
         if refuses_clients(known):
             return str(metadata["uid"]), f"Restore {metadata['name']}"
@@ -97,7 +98,7 @@ async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
     pods = await env.kube.list("Pod", namespace, labels(cluster, "restore"))
     stuck = [p for p in pods if is_stuck(p, env.now())]
     await delete_stuck_pods(env, namespace, stuck)
-    left = [p for p in pods if p not in stuck and (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed")]
+    left = [p for p in pods if p not in stuck and not has_ended(p)]
     return str(left[0]["metadata"]["name"]) if left else ""
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import base64
 from datetime import datetime, timedelta
 
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.env import Env
+from matriarch.decide.objects import child_metadata, is_owned_by, labels_of, secret_data
 from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -36,47 +36,32 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
     name = secret_of(restore, cluster)
     there = await env.kube.get("Secret", namespace, name)
     if there is not None:
-        if _belongs(there, uid):
+        if is_owned_by(there, uid):
             return
-        if not labels(cluster, "restore").items() <= (there["metadata"].get("labels") or {}).items():
+        if not labels(cluster, "restore").items() <= labels_of(there).items():
             raise Refused(
                 f"Secret {name} does not belong to the operator, and the restore needs this "
                 "name for its certificate. Nothing was restored. Give your Secret another name.",
                 reason="NameTaken",
             )
         await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
+    files = await client_files(env, namespace, cluster, "postgres", now, timedelta(seconds=SLOW_DEADLINE) + BEYOND)
+    metadata = child_metadata(restore, name, labels(cluster, "restore"))
+    await env.kube.create({"kind": "Secret", "type": "Opaque", "metadata": metadata, "data": secret_data(files)})
+
+
+async def client_files(
+    env: Env, namespace: str, cluster: str, login: str, now: datetime, life: timedelta
+) -> dict[str, str]:
+    """Issue a Job's client certificate, and return the files of its Secret. Raises Unavailable without a CA."""
     authority = await env.kube.get("Secret", namespace, names.authority(cluster))
-    certificate, key = pki.text(authority, "tls.crt"), pki.text(authority, "tls.key")
-    if not certificate or not key:
+    signer = pki.pair_in(authority)
+    if not signer.certificate or not signer.key:
         raise Unavailable(f"cluster {cluster} has no CA yet")
-    life = timedelta(seconds=SLOW_DEADLINE) + BEYOND
-    pair = pki.issue(pki.Pair(certificate, key), "postgres", (), now, life, server=False)
+    pair = pki.issue(signer, login, (), now, life, server=False)
     of_backups = await env.kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
     bundle = pki.text(of_backups, "ca.crt") or pki.text(authority, "ca.crt")
-    data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": bundle}
-    await env.kube.create(
-        {
-            "apiVersion": "v1",
-            "kind": "Secret",
-            "type": "Opaque",
-            "metadata": {
-                "name": name,
-                "namespace": namespace,
-                "labels": labels(cluster, "restore"),
-                "ownerReferences": [
-                    {
-                        "apiVersion": restore["apiVersion"],
-                        "kind": "Restore",
-                        "name": restore["metadata"]["name"],
-                        "uid": uid,
-                        "controller": True,
-                        "blockOwnerDeletion": False,
-                    }
-                ],
-            },
-            "data": {file: base64.b64encode(text.encode()).decode() for file, text in data.items()},
-        }
-    )
+    return {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": bundle}
 
 
 async def revoke(env: Env, restore: Object, cluster: str) -> None:
@@ -84,9 +69,5 @@ async def revoke(env: Env, restore: Object, cluster: str) -> None:
     namespace = restore["metadata"]["namespace"]
     name = secret_of(restore, cluster)
     there = await env.kube.get("Secret", namespace, name)
-    if there is not None and _belongs(there, restore["metadata"]["uid"]):
+    if there is not None and is_owned_by(there, restore["metadata"]["uid"]):
         await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
-
-
-def _belongs(secret: Object, uid: str) -> bool:
-    return any(ref.get("uid") == uid for ref in secret["metadata"].get("ownerReferences") or ())

@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
 from datetime import datetime
 
 from matriarch.api.restore import Restore
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, creation_order, is_finished
-from matriarch.controller.backup.status import parse_time
+from matriarch.controller.backup.context import BackupContext, creation_order, creation_time, is_finished
 from matriarch.controller.bootstrap.state import AWAITING_DATA, BOOTSTRAP_OF, awaited_restore, is_searching
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.status import JobStatus
-from matriarch.controller.online_import.holds import import_hold
-from matriarch.controller.restore import in_place, physical, selection
+from matriarch.controller.operations import import_hold
+from matriarch.controller.restore import application, physical, selection
 from matriarch.controller.restore import source as restore_source
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import JobDependency, Phase
+from matriarch.decide.objects import condition_of, parse_time, status_of
 from matriarch.decide.operations.resources import parent_migration
 from matriarch.decide.restore.facts import (
     NO_JOB,
     STEPS,
-    HoldFacts,
     Mode,
     RestoreFacts,
     Step,
@@ -32,13 +33,26 @@ from matriarch.decide.restore.facts import (
     StepState,
     TargetFacts,
 )
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
+from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
 
 
+def steps_of(restore: Restore, mode: Mode) -> Mapping[Step, StepState]:
+    """Return the state of each step from the Restore's status.
+
+    A Restore that began under an earlier operator version continues with that version's steps. Steps that were added
+    since count as done.
+    """
+    known = {Step(s.name): StepState(s.state) for s in restore.status.steps}
+    if known.get(Step.CHECK) is StepState.DONE:
+        return {**{s: StepState.DONE for s in STEPS[mode] if s not in known}, **known}
+    return known
+
+
 def current_step(restore: Restore, mode: Mode) -> Step | None:
-    known = in_place.steps_of(restore, mode)
+    known = steps_of(restore, mode)
     return next((s for s in STEPS[mode] if known.get(s) is not StepState.DONE), None)
 
 
@@ -59,10 +73,8 @@ async def facts(
     if checking and source.place is not None:
         needs = await store.needs(env.kube, namespace, source.place)
     safety_name = safety_backup_name(restore)
-    safety = next((b for b in context.backups if b["metadata"]["name"] == safety_name), None)
+    safety = context.backup_named(safety_name)
     started = next((s.started_at for s in status.steps if s.state == "running"), None)
-    made = parse_time(restore.metadata.creation_timestamp)
-    assert made is not None
     verdict = source.verdict
     if checking and (source.shipped or source.physical):
         verdict = physical.check_recovery_target(restore) or verdict
@@ -77,7 +89,6 @@ async def facts(
             or verdict
             or await restore_source.wait_for_retention(source, namespace, env)
         )
-    seen = await in_place.read_in_place_state(env, restore, context, mode, step)
     rival, gives_way = _rival(found, context)
     work = NO_JOB
     if job_of_step is not None:
@@ -89,16 +100,16 @@ async def facts(
             result=job_status.result,
             began=_began(found, parse_time(started)),
         )
-    return RestoreFacts(
+    common = RestoreFacts(
         name=restore.metadata.name,
         uid=restore.metadata.uid,
         now=context.now,
-        created=made,
+        created=creation_time(found),
         mode=mode,
         confirmation=_confirmed_cluster(restore),
         target_name=context.name,
         phase=Phase(status.phase) if status.phase else None,
-        steps=in_place.steps_of(restore, mode),
+        steps=steps_of(restore, mode),
         step_started=parse_time(started),
         source=verdict,
         needs=needs,
@@ -113,23 +124,48 @@ async def facts(
         safety_name=safety_name,
         safety=backup_outcome(safety_name, safety) if safety is not None else None,
         work=work,
-        hold=seen.hold,
         system=status.recovered.system_identifier if status.recovered is not None else None,
         skip_safety=skips,
-        pods=seen.pods.there,
-        stopping_since=seen.pods.stopping_since,
-        unaware=seen.unaware,
-        client_access=seen.pods.client_access,
-        selects=seen.selects,
-        workloads=seen.workloads,
-        room=seen.pods.room,
         other_version=_other_version(context, source, job_status) if mode is Mode.REPLACE else None,
         missing_database=selection.missing_database(restore, job_status.report),
-        refused=seen.refused,
-        left=_left(context, seen.hold),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
         sqlite=await read_sqlite_facts(env, restore, context, source, step),
     )
+    if mode is Mode.RECOVER or mode.in_place:
+        common = await _with_hold(common, context, step, env)
+    return await _with_workloads(common, restore, step, env)
+
+
+async def _with_hold(known: RestoreFacts, context: BackupContext, step: Step | None, env: Env) -> RestoreFacts:
+    """Add the Lease and, in the steps of an in-place Restore that need them, the instances."""
+    if (hold := await physical.read_hold(env, context.namespace, context.name)) is None:
+        return known
+    left = store.folder(context.namespace, context.name, hold.replaced) if hold.replaced and context.stores else ""
+    known = replace(known, hold=hold, left=left)
+    if not known.mode.in_place or step not in (Step.CHECK, Step.VERIFY, Step.CLOSE, Step.OPEN, Step.STOP):
+        return known
+    pods = await physical.read_pods(env, context, hold.instance, ask=step is not Step.STOP or hold.restore != known.uid)
+    return replace(
+        known,
+        pods=pods.there,
+        stopping_since=pods.stopping_since,
+        # Wait for unresponsive agents only before the instances are stopped, and not with `skipSafetyBackup`, where the
+        # cluster may be broken.
+        unaware=(*pods.old, *pods.silent) if step is Step.STOP and not known.skip_safety else pods.old,
+        client_access=pods.client_access,
+        room=pods.room,
+    )
+
+
+async def _with_workloads(known: RestoreFacts, restore: Restore, step: Step | None, env: Env) -> RestoreFacts:
+    namespace, chosen = restore.metadata.namespace, application.selector(restore)
+    if chosen is None or step not in (Step.CHECK, Step.STOP_APPLICATION, Step.START_APPLICATION):
+        return known
+    try:
+        workloads = await application.read_workloads(env, namespace, chosen, ends=step is Step.STOP_APPLICATION)
+    except Forbidden as e:  # the operator still has the RBAC permissions of an older version
+        return replace(known, refused=str(e))
+    return replace(known, selects=",".join(f"{k}={v}" for k, v in sorted(chosen.items())), workloads=workloads)
 
 
 def _confirmed_cluster(restore: Restore) -> str | None:
@@ -142,7 +178,7 @@ async def _import_refusal(context: BackupContext, mode: Mode, env: Env) -> Verdi
         return None
     held = await import_hold(env, context.namespace, context.name, only_if_closed=mode.is_live)
     message = f"An Import uses {context.name}, and its two sides would diverge. Finish or delete the Import first."
-    return Verdict(Readiness.STALLED, held.reason, message) if held else None
+    return Verdict.stalled(held.reason, message) if held else None
 
 
 def _began(restore: Object, since: datetime | None) -> bool:
@@ -150,7 +186,7 @@ def _began(restore: Object, since: datetime | None) -> bool:
 
     The status keeps the previous step's progress until then, so the timestamps are compared.
     """
-    updated_at = parse_time(((restore.get("status") or {}).get("progress") or {}).get("updatedAt"))
+    updated_at = parse_time((status_of(restore).get("progress") or {}).get("updatedAt"))
     return updated_at is not None and since is not None and updated_at > since
 
 
@@ -170,14 +206,14 @@ def _not_in_place(context: BackupContext, *, safety: bool) -> Verdict | None:
             f"DatabaseCluster {context.name} is a replica cluster and gets its data from {replica.source}: "
             "restore the source, or promote this cluster first."
         )
-        return Verdict(Readiness.STALLED, "ReplicaCluster", message)
-    if not safety or cluster is None or (cluster.spec.backup is not None and cluster.spec.backup.stores):
+        return Verdict.stalled("ReplicaCluster", message)
+    if not safety or cluster is None or context.stores:
         return None
     message = (
         f"DatabaseCluster {context.name} has no backup store, and its data is replaced only after a safety backup: set "
         "its spec.backup.stores, or restore into a new cluster."
     )
-    return Verdict(Readiness.STALLED, "NoStore", message)
+    return Verdict.stalled("NoStore", message)
 
 
 def _other_version(context: BackupContext, source: RestoreSourceState, job_status: JobStatus) -> Verdict | None:
@@ -191,7 +227,7 @@ def _other_version(context: BackupContext, source: RestoreSourceState, job_statu
         f"The physical backup is from PostgreSQL {backup_version}, but DatabaseCluster {context.name} runs "
         f"{cluster_version}. Nothing was changed. Restore it into a new cluster, which gets the backup's version."
     )
-    return Verdict(Readiness.STALLED, "VersionUnsupported", message)
+    return Verdict.stalled("VersionUnsupported", message)
 
 
 def _target(restore: Restore, context: BackupContext) -> TargetFacts | None:
@@ -227,15 +263,6 @@ async def _leftover(context: BackupContext, env: Env) -> str | None:
     return None
 
 
-def _left(context: BackupContext, hold: HoldFacts | None) -> str:
-    stores = (
-        context.cluster is not None and context.cluster.spec.backup is not None and context.cluster.spec.backup.stores
-    )
-    if hold is None or not hold.replaced or not stores:
-        return ""
-    return store.folder(context.namespace, context.name, hold.replaced)
-
-
 def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
     """Return the earlier Restore that competes for the same cluster, and whether it yields to this one.
 
@@ -249,9 +276,7 @@ def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
         for other in sorted(context.restores, key=creation_order)
         if other["metadata"]["uid"] not in own
         and not is_finished(other)
-        and (
-            creation_order(other) < creation_order(restore) or (other.get("status") or {}).get("phase") == Phase.RUNNING
-        )
+        and (creation_order(other) < creation_order(restore) or status_of(other).get("phase") == Phase.RUNNING)
     ]
     stays = [other for other in ahead if not _lacks_backup(other)]
     found = next(iter(stays or ahead), None)
@@ -268,13 +293,12 @@ def _later(restore: Object, context: BackupContext) -> str | None:
 
 
 def _lacks_backup(restore: Object) -> bool:
-    status = restore.get("status") or {}
-    reasons = (c.get("reason") for c in status.get("conditions") or () if c.get("type") == "Ready")
-    return status.get("phase") == Phase.PENDING and "MissingBackup" in reasons
+    is_pending = status_of(restore).get("phase") == Phase.PENDING
+    return is_pending and condition_of(restore, "Ready").get("reason") == "MissingBackup"
 
 
 def _last_activity(backup: Object) -> datetime | None:
-    status = backup.get("status") or {}
+    status = status_of(backup)
     progress_at = (status.get("progress") or {}).get("updatedAt")
     return parse_time(status.get("finishedAt") or progress_at or status.get("startedAt"))
 

@@ -15,8 +15,8 @@ from matriarch.common.units import quantity
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_job
-from matriarch.controller.jobs.template import job_template
 from matriarch.controller.restore import credentials, physical
+from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.schedule.drill_job import LOGICAL_ROOM, PHYSICAL_ROOM, WAL
 from matriarch.controller.sqlite import litestream_restore
@@ -24,7 +24,6 @@ from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.spec import TablesTask
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import ServerSpec
-from matriarch.resources import names
 from matriarch.resources.architecture import job_selector
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
 from matriarch.resources.jobs.job import JobTemplate
@@ -32,25 +31,13 @@ from matriarch.resources.jobs.job import JobTemplate
 LISTED_BY_DEFAULT = timedelta(hours=1)
 
 
-async def create(
-    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
-) -> None:
+async def create(jobs: RestoreJobs) -> None:
+    env, found, restore, context, source = jobs.env, jobs.found, jobs.restore, jobs.context, jobs.source
     spec, options = restore.spec, restore.spec.tables or restore.spec.undo
     assert options is not None
     assert context.cluster is not None
-    assert source.place is not None
     task = _undo_task(restore, spec.undo) if spec.undo else await _tables_task(env, restore, context, source)
-    template = job_template(
-        env,
-        context,
-        source.place,
-        replace(task, allow_unencrypted=source.place.key is None),
-        name=name,
-        owner=found,
-        source=source.identity,
-        server=ServerSpec(hosts=(names.write_host(context.name, context.namespace),), user="postgres"),
-        max_rate=spec.max_rate,
-    )
+    template = jobs.template(task, ServerSpec(hosts=(jobs.primary,), user="postgres"))
     if context.is_sqlite:
         await create_job(env, template)
         return
@@ -62,17 +49,14 @@ async def create(
     )
     size, storage = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0), options.storage
     # The data may have grown since the backup, up to the size of the cluster's volume.
-    limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), _volume_bytes(context)) + WAL
+    volume_bytes = int(quantity(context.cluster.spec.storage.size))
+    limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), volume_bytes) + WAL
     volume = DrillVolume(
         size=(storage.size if storage else None) or str(limit),
         needed=0 if spec.undo and spec.undo.transaction is None else size,
         storage_class=storage.storage_class_name if storage else None,
     )
     await create_job(env, template, partial(_with_temporary_server, volume=volume))
-
-
-def _volume_bytes(context: BackupContext) -> int:
-    return int(quantity(context.cluster.spec.storage.size)) if context.cluster else 0
 
 
 def _with_temporary_server(template: JobTemplate, volume: DrillVolume) -> Object:

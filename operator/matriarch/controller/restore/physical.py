@@ -1,35 +1,28 @@
-"""The parts of a Restore that are specific to physical backups: the Lease hold, the Jobs and the recovery target."""
+"""The parts of a Restore that are specific to physical backups: the Lease hold and the recovery target."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.api.restore import Restore
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.units import quantity
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.cluster.lease_update import update_lease
 from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.template import job_template
-from matriarch.controller.restore import verification
-from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.decide.ha import lease_changes, lease_codec
+from matriarch.decide.objects import labels_of, parse_time, status_of, without_none
 from matriarch.decide.restore.facts import ClientAccess, HoldFacts
 from matriarch.decide.restore.pitr import Target
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
-from matriarch.repository import spec as repository_spec
 from matriarch.resources import names
-from matriarch.resources.jobs.job import MEMBER_PATH, JobTemplate
 
 STATUS_TIMEOUT = 3.0  # seconds to wait for an agent's status, which includes its free space
 
@@ -57,16 +50,14 @@ def check_recovery_target(restore: Restore) -> Verdict | None:
         if wanted.kind != "backup":
             Target(wanted.kind, wanted.value)
     except ValueError as error:
-        return Verdict(
-            Readiness.STALLED, "InvalidTarget", f"recoveryTarget: {error}. Create a new Restore with a valid target."
-        )
+        return Verdict.stalled("InvalidTarget", f"recoveryTarget: {error}. Create a new Restore with a valid target.")
     if wanted.kind == "name" and restore.spec.in_place is not None and _guesses(restore):
         message = (
             "Cannot choose a base backup for a named restore point, and an older restore point may have the "
             "same name. To restore in place, name the Backup (source.backup, or source.store.backupId) in a "
             "new Restore. Nothing was changed."
         )
-        return Verdict(Readiness.STALLED, "InvalidTarget", message)
+        return Verdict.stalled("InvalidTarget", message)
     return None
 
 
@@ -131,11 +122,7 @@ async def suspend(env: Env, context: BackupContext, restore: Restore, instance: 
 
     Raises Conflict if the Lease changed concurrently, and Refused if the cluster cannot be suspended for a restore.
     """
-    if (
-        context.cluster is not None
-        and context.cluster.spec.replica is not None
-        and context.cluster.spec.replica.enabled
-    ):
+    if context.cluster is not None and context.cluster.is_replica:
         raise Refused("The cluster has become a replica cluster and holds its source's data.", reason="ReplicaCluster")
     found = await env.kube.get("Lease", context.namespace, context.name)
     if found is None:
@@ -166,7 +153,7 @@ class Pods:
 async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: bool) -> Pods:
     """Read the cluster's instance Pods and, with `ask`, query their agents."""
     found = await env.kube.list("Pod", context.namespace, names.selector(context.name))
-    pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in (p["metadata"].get("labels") or {})}
+    pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in labels_of(p)}
     asked = [parse_time(p["metadata"].get("deletionTimestamp")) for p in pods.values()]
     since = max((a for a in asked if a is not None), default=None) if all(asked) else None
     answers = (
@@ -196,7 +183,7 @@ async def _ask(env: Env, context: BackupContext, pod: Object) -> Mapping[str, An
     authority = await env.kube.get("Secret", context.namespace, names.authority(context.name))
     credentials, ip = (
         agent_credentials(context.namespace, context.name, authority),
-        (pod.get("status") or {}).get("podIP"),
+        status_of(pod).get("podIP"),
     )
     if credentials is None or not ip:
         return None
@@ -206,91 +193,9 @@ async def _ask(env: Env, context: BackupContext, pod: Object) -> Mapping[str, An
         return None
 
 
-def check_job(
-    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
-) -> JobTemplate:
-    """Return the template of the Job that checks that the backup exists and can reach the recovery target."""
-    assert source.place is not None
-    verify = job_spec.VerifyTask(
-        backup=source.backup,
-        method="physical",
-        allow_unencrypted=source.place.key is None,
-        moment=recovery_target_of(restore),
-        manifest_sha256=source.manifest_sha256,
-        written=source_wal_of(restore),
-    )
-    template = verification.check_job(env, found, restore, context, source, name, verify)
-    return replace(template, image=_image(restore, source) or template.image)
-
-
-async def recover_job(
-    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
-) -> JobTemplate:
-    """Return the template of the Job that fills the volume of the instance that starts first.
-
-    The Job requests the same resources as that instance, so that the volume is provisioned on a node that fits both.
-    """
-    assert source.place is not None
-    assert source.identity is not None
-    status, cluster = restore.status, context.cluster
-    if cluster is None:
-        raise Refused(f"DatabaseCluster {context.name} no longer exists.", reason="TargetDeleted")
-    lease = await env.kube.get("Lease", context.namespace, context.name)
-    if lease is None:
-        raise Refused(f"The Lease {context.name} no longer exists.", reason="TargetDeleted")
-    checked = status.checked or CheckedBackup()
-    task = job_spec.RecoverTask(
-        backup=status.backup_name or source.backup,
-        restore_id=restore.metadata.uid,
-        volume=MEMBER_PATH,
-        moment=recovery_target_of(restore),
-        manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
-        allow_unencrypted=source.place.key is None,
-        replaces=restore.spec.in_place is not None,
-        replaced=_replaced(cluster) if restore.spec.in_place is not None else None,
-        written=source_wal_of(restore),
-    )
-    template = job_template(
-        env, context, source.place, task, name=name, owner=found, source=source.identity, max_rate=restore.spec.max_rate
-    )
-    asked = cluster.spec.resources
-    limit = (asked.limits or {}).get("memory") if asked is not None else None
-    wanted = (asked.requests if asked is not None else None) or {}
-    requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
-    return replace(
-        template,
-        fills=lease_codec.from_manifest(lease).state.bootstrap,
-        requests=requests,
-        memory=max(template.memory, str(limit or template.memory), requests["memory"], key=quantity),
-    )
-
-
-def _replaced(cluster: DatabaseCluster) -> repository_spec.ClusterIdentity:
-    metadata = cluster.metadata
-    return repository_spec.ClusterIdentity(
-        namespace=metadata.namespace,
-        name=metadata.name,
-        uid=metadata.uid,
-        system_identifier=cluster.status.system_identifier,
-    )
-
-
 def source_wal_of(restore: Restore) -> job_spec.WalPoint | None:
     known = restore.status.source_wal
     return job_spec.WalPoint(timeline=known.timeline, lsn=known.lsn) if known is not None else None
-
-
-def _image(restore: Restore, source: RestoreSourceState) -> str | None:
-    """Return the new cluster's custom image, if it has one, so that the check uses the image that will read the data.
-
-    An in-place Restore needs no override, because its Jobs already use the cluster's image.
-    """
-    if restore.spec.in_place is not None:
-        return None
-    overrides = restore.spec.target.overrides
-    if overrides is not None and overrides.image:
-        return overrides.image
-    return source.cluster.spec.image if source.cluster is not None else None
 
 
 def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str, object]:
@@ -305,7 +210,7 @@ def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str,
         "walBytes": report.wal,
         "reusedBytes": report.reused or None,
     }
-    status: dict[str, object] = {"recovered": {k: v for k, v in found.items() if v is not None}}
+    status: dict[str, object] = {"recovered": without_none(found)}
     created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")
     kind = recovery_target_of(restore).kind
     if kind in ("time", "lsn", "xid", "name"):

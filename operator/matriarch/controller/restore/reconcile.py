@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
 
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.controller.backup.context import OF_CLUSTER, BackupContext, gather, is_finished
-from matriarch.controller.backup.job import RESTORE
 from matriarch.controller.backup.restorability import record_attempt
 from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
 from matriarch.controller.conversion.restore import is_conversion, reconcile_conversion
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import (
     REFUSALS,
@@ -24,29 +21,28 @@ from matriarch.controller.jobs.lifecycle import (
     resume_job,
 )
 from matriarch.controller.jobs.status import ABSENT
-from matriarch.controller.jobs.template import job_template
 from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.controller.restore import application, credentials, live_jobs, recovery_target, verification
+from matriarch.controller.restore import application, credentials, live_jobs, recovery_target
 from matriarch.controller.restore import gather as restore_gather
 from matriarch.controller.restore import physical as restore_physical
+from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.new_cluster import new_cluster_manifest, scheduled_jobs_note
 from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.sqlite import litestream_restore
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
+from matriarch.controller.writes import apply_status
 from matriarch.decide.jobs import Phase
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import Mode, RestorePlan, Step
 from matriarch.decide.restore.plan import plan_restore
-from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
-from matriarch.postgres.server_spec import ServerSpec
-from matriarch.resources import names
-from matriarch.resources.jobs.job import JobTemplate, job_name
+from matriarch.resources.backup import RESTORE, backup_resource
+from matriarch.resources.jobs.job import job_name
 from matriarch.resources.members import PARENT_LABEL
 
 _JOB_STEPS = (Step.VERIFY, Step.RESTORE, Step.TABLES, Step.UNDO)
@@ -127,7 +123,7 @@ async def _advance(
     await _write(env, found, status)
     await _record_events(env, found, status, plan, step)
     try:
-        await _act(env, found, restore, mode, context, source, plan, name)
+        await _act(RestoreJobs(env, found, restore, context, source, name), mode, plan)
     except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
         status = restore_status(found, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
@@ -179,16 +175,8 @@ def _recovers(mode: Mode, source: RestoreSourceState) -> bool:
     return source.physical if mode.is_live else mode in (Mode.RECOVER, Mode.REPLACE)
 
 
-async def _act(
-    env: Env,
-    found: Object,
-    restore: Restore,
-    mode: Mode,
-    context: BackupContext,
-    source: RestoreSourceState,
-    plan: RestorePlan,
-    name: str,
-) -> None:
+async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
+    env, restore, context, source = jobs.env, jobs.restore, jobs.context, jobs.source
     namespace = context.namespace
     # A parent creates its members itself, and a cluster with `bootstrap.fromStore` exists already.
     if plan.create_cluster and not restore.metadata.labels.keys() & {PARENT_LABEL, BOOTSTRAP_OF}:
@@ -199,22 +187,18 @@ async def _act(
     elif plan.create_safety:
         await create_if_absent(env, _safety_backup(restore, context, mode))
     elif plan.make_job in (Step.TABLES, Step.UNDO):
-        await live_jobs.create(env, found, restore, context, source, name)
+        await live_jobs.create(jobs)
     elif plan.make_job is not None and source.place is not None:
-        recovers = _recovers(mode, source)
-        if recovers and plan.make_job is Step.VERIFY:
-            template = restore_physical.check_job(env, found, restore, context, source, name)
-        elif recovers:
-            template = await restore_physical.recover_job(env, found, restore, context, source, name)
-        elif plan.make_job is Step.VERIFY:
-            template = _verify_job(env, found, restore, context, source, name)
+        if plan.make_job is Step.VERIFY:
+            await create_job(env, jobs.check(physical=_recovers(mode, source)))
+        elif _recovers(mode, source):
+            await create_job(env, await jobs.recover())
         else:
             if not context.is_sqlite:
-                await credentials.grant(env, found, context.name, context.now)
-            template = _restore_job(env, found, restore, mode, context, source, name)
-        await create_job(env, template)
+                await credentials.grant(env, jobs.found, context.name, context.now)
+            await create_job(env, jobs.load())
     elif plan.resume_job:
-        await resume_job(env, namespace, name)
+        await resume_job(env, namespace, jobs.name)
     elif plan.suspend:
         await restore_physical.suspend(env, context, restore, plan.suspend)
     elif plan.lift:
@@ -226,75 +210,19 @@ async def _act(
 
 
 def _safety_backup(restore: Restore, context: BackupContext, mode: Mode) -> Object:
-    return {
-        "kind": "Backup",
-        "metadata": {
-            "name": restore_gather.safety_backup_name(restore),
-            "namespace": context.namespace,
-            "labels": {names.BACKUP_OF_LABEL: context.name},
-            "annotations": {RESTORE: restore.metadata.name},
-        },
-        "spec": {
-            "cluster": context.name,
-            "target": "primary",  # a replica may not have replayed every acknowledged commit
-            **({"method": "physical"} if mode is Mode.REPLACE else {}),
-        },
-    }
+    # A replica may not have replayed every acknowledged commit.
+    spec = {"cluster": context.name, "target": "primary", "method": "physical" if mode is Mode.REPLACE else None}
+    name = restore_gather.safety_backup_name(restore)
+    return backup_resource(context.namespace, name, spec, {RESTORE: restore.metadata.name})
 
 
-def _verify_job(
-    env: Env, found: Object, restore: Restore, context: BackupContext, source: RestoreSourceState, name: str
-) -> JobTemplate:
-    assert source.place is not None
-    verify = job_spec.VerifyTask(backup=source.backup, method="logical", allow_unencrypted=source.place.key is None)
-    verify = replace(
-        verify, shipped=litestream_restore.target(restore, source.shipped_until) if source.shipped else None
-    )
-    return verification.check_job(env, found, restore, context, source, name, verify)
-
-
-def _restore_job(
-    env: Env, found: Object, restore: Restore, mode: Mode, context: BackupContext, source: RestoreSourceState, name: str
-) -> JobTemplate:
-    assert source.place is not None
-    assert source.identity is not None
-    status = restore.status
-    checked = status.checked or CheckedBackup()
-    into = restore.spec.target.postgres_tables_into
-    task = job_spec.RestoreTask(
-        backup=status.backup_name or source.backup,
-        mode="in-place" if mode is Mode.IN_PLACE else "new",
-        restore_id=restore.metadata.uid,
-        databases=(restore.spec.database,) if restore.spec.database else (),
-        renamed={"postgres": into} if into else None,
-        manifest_sha256=checked.manifest_sha256 or source.manifest_sha256,
-        allow_unencrypted=source.place.key is None,
-        shipped=litestream_restore.verified_target(restore) if source.shipped else None,
-    )
-    return job_template(
-        env,
-        context,
-        source.place,
-        task,
-        name=name,
-        owner=found,
-        source=source.identity,
-        server=ServerSpec(
-            hosts=(names.write_host(context.name, context.namespace),), user="postgres", prefer="primary"
-        ),
-        max_rate=restore.spec.max_rate,
-    )
-
-
-async def _write(env: Env, restore: Object, status: Mapping[str, Any]) -> None:
+async def _write(env: Env, restore: Object, status: Object) -> None:
     previous = {k: v for k, v in (restore.get("status") or {}).items() if k != "progress"}
     if status == previous:
         return
-    metadata = {"name": restore["metadata"]["name"], "namespace": restore["metadata"]["namespace"]}
-    if [s.get("state") for s in status.get("steps") or ()] != [s.get("state") for s in previous.get("steps") or ()]:
-        # The precondition keeps these steps off a Restore that was deleted and recreated meanwhile.
-        metadata["resourceVersion"] = restore["metadata"]["resourceVersion"]
-    await env.kube.apply_status({"kind": "Restore", "metadata": metadata, "status": dict(status)}, manager=MANAGER)
+    before, after = ([step.get("state") for step in each.get("steps") or ()] for each in (previous, status))
+    # The precondition keeps these steps off a Restore that was deleted and recreated meanwhile.
+    await apply_status(env, restore, status, if_same="resourceVersion" if before != after else None)
 
 
 async def _record_events(env: Env, restore: Object, status: Object, plan: RestorePlan, step: Step | None) -> None:

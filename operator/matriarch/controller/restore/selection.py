@@ -8,7 +8,6 @@ from matriarch.controller.conversion.restore import is_conversion
 from matriarch.controller.env import Env
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.topology.restore import concerns_members
-from matriarch.decide.restore.steps import stalled_verdict
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.result import Result
 from matriarch.resources.members import PARENT_LABEL
@@ -20,20 +19,20 @@ async def refusal(restore: Restore, context: BackupContext, source: RestoreSourc
         return None
     is_member = cluster is not None and PARENT_LABEL in cluster.metadata.labels
     if context.has_members or is_member or is_conversion(restore) or await concerns_members(restore, env):
-        return stalled_verdict(
+        return Verdict.stalled(
             "HasMembers",
             "A multi-primary or sharded cluster is restored only as a whole. Restore it into a new cluster, and copy "
             "the rows from there.",
         )
     if not spec.is_live:
         message = "A physical backup has the files of all databases. Select a logical backup, or restore tables."
-        return stalled_verdict("BadSpec", message) if source.physical and source.verdict is None else None
-    if cluster is not None and cluster.spec.replica is not None and cluster.spec.replica.enabled:
-        return stalled_verdict("ReplicaCluster", f"{context.name} is a read-only replica cluster. Use its source.")
+        return Verdict.stalled("BadSpec", message) if source.physical and source.verdict is None else None
+    if cluster is not None and cluster.is_replica:
+        return Verdict.stalled("ReplicaCluster", f"{context.name} is a read-only replica cluster. Use its source.")
     if spec.tables is not None:
         return await _granted_schema(context, spec.tables.into_schema, env)
     if source.verdict is None and not beside_archive(context, source.place):
-        return stalled_verdict(
+        return Verdict.stalled(
             "ArchiveElsewhere",
             f"{context.name} does not archive WAL beside this backup. Name a physical Backup in the store of its "
             "archive. Without an archive, restore tables from a backup instead.",
@@ -47,7 +46,7 @@ async def _granted_schema(context: BackupContext, schema: str, env: Env) -> Verd
         covered = {*spec.get("schemas", ()), *(grant.get("schema") for grant in spec.get("grants", ()))}
         if spec["cluster"] == context.name and schema in covered:
             name = role["metadata"]["name"]
-            return stalled_verdict(
+            return Verdict.stalled(
                 "BadSpec", f"DatabaseRole {name} gets access to the schema {schema}. Choose another."
             )
     return None
@@ -59,4 +58,4 @@ def missing_database(restore: Restore, report: Result | None) -> Verdict | None:
     if not names or restore.spec.is_live or restore.spec.database in (None, *names):
         return None
     message = f"The backup has no database {restore.spec.database}, but: {', '.join(names)}. Nothing was changed."
-    return stalled_verdict("BadSpec", message)
+    return Verdict.stalled("BadSpec", message)

@@ -12,19 +12,20 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import RecoveryTarget, Restore
 from matriarch.controller.backup import auto_archive
-from matriarch.controller.backup.job import SCHEDULE_LABEL
-from matriarch.controller.backup.status import parse_time, restored_size
+from matriarch.controller.backup.status import restored_size
 from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive, with_archive_keys
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.litestream import shipping_location
 from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.facts import Step, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import spec as repository_spec
+from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.jobs.job import job_name
 
 SOURCE_MEMBER = "matriarch.dev/source-member"
@@ -124,14 +125,14 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
                 f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
                 "or create a new Restore with another source."
             )
-            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+            return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
         clusters = {b["spec"]["cluster"] for b in found}
         if schedule is None and len(clusters) > 1:
             message = (
                 f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
                 f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
             )
-            return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+            return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
         if schedule is not None:  # the schedule may have pointed at another cluster before
             found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
         if wanted is None:  # A drill may have failed on WAL that lies after a recovery target.
@@ -145,7 +146,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
             f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one. "
             f"{_WITHOUT_PHYSICAL}"
         )
-        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "LogicalBackup", message), physical=True)
+        return RestoreSourceState(verdict=Verdict.stalled("LogicalBackup", message), physical=True)
     fit = known if chosen is not None else [b for b in good if ended_before(b, wanted)]
     as_it_ended = wanted is None or wanted.to == "immediate"
     if chosen is None and as_it_ended and (restore.spec.in_place or restore.spec.tables):
@@ -155,7 +156,7 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     able = good if by_store else fit
     if not able:
         message = f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
-        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message), physical=True)
+        return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
     newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
     source = await _from_backup(restore, newest["metadata"]["name"], env)
     # A time is either before or after a Restore that replaced the data. LSNs and transaction IDs are ambiguous, because
@@ -184,7 +185,7 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
         "schedule's newest suitable one, so this Restore would bring back the old data. In a new Restore, "
         f"name a later physical Backup, or name {name} if you want the old data."
     )
-    return Verdict(Readiness.STALLED, "DataReplaced", message)
+    return Verdict.stalled("DataReplaced", message)
 
 
 def ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
@@ -227,21 +228,21 @@ async def wait_for_retention(source: RestoreSourceState, namespace: str, env: En
         return None
     found = [b for b in await env.kube.list("Backup", namespace) if _is_candidate(b)]
     chosen = next((b for b in found if b["status"].get("backupName") == source.backup), None)
-    name = (chosen["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) if chosen is not None else None
+    name = labels_of(chosen).get(SCHEDULE_LABEL) if chosen is not None else None
     schedule = await env.kube.get("BackupSchedule", namespace, name) if name is not None else None
     if schedule is None:
         return None
-    its = [b for b in found if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == name]
-    at_work = (schedule.get("status") or {}).get("retention") or {}
+    its = [b for b in found if labels_of(b).get(SCHEDULE_LABEL) == name]
+    at_work = status_of(schedule).get("retention") or {}
     if max(its, key=lambda b: str(b["status"]["finishedAt"])) is chosen:
         return None
     if not at_work.get("after") or at_work.get("finishedAt"):
         return None
     job = await env.kube.get("Job", namespace, job_name(schedule["spec"]["cluster"], "retain", at_work["after"], 1))
-    if not ((job or {}).get("status") or {}).get("ready"):
+    if not status_of(job).get("ready"):
         return None  # a Job that has not started is replaced by one that knows of this Restore
     message = f"Waiting for the retention Job of BackupSchedule {name} to finish, because it could delete this backup."
-    return Verdict(Readiness.WORKING, "RetentionInProgress", message)
+    return Verdict.working("RetentionInProgress", message)
 
 
 def _is_physical(backup: Object) -> bool:
@@ -259,20 +260,17 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         message = (
             f"There is no Backup {name} in this namespace. Create it, or create a new Restore with another source."
         )
-        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "MissingBackup", message))
+        return RestoreSourceState(verdict=Verdict.working("MissingBackup", message))
     backup = Backup.model_validate(found)
-    status = backup.status
+    status, place = backup.status, location_of(backup)
     if status.phase == Phase.FAILED:
         message = f"Backup {name} failed and cannot be restored. Create a new Restore with another source."
-        return RestoreSourceState(verdict=Verdict(Readiness.STALLED, "BackupFailed", message))
-    if status.phase != Phase.COMPLETE or status.store is None or not status.backup_name:
+        return RestoreSourceState(verdict=Verdict.stalled("BackupFailed", message))
+    if status.phase != Phase.COMPLETE or place is None or not status.backup_name:
         message = f"Backup {name} is not complete yet."
-        return RestoreSourceState(verdict=Verdict(Readiness.WORKING, "BackupNotComplete", message))
+        return RestoreSourceState(verdict=Verdict.working("BackupNotComplete", message))
     cluster = await env.kube.get("DatabaseCluster", namespace, backup.spec.cluster)
     physical, source = _is_physical(found), DatabaseCluster.model_validate(cluster) if cluster is not None else None
-    place = StoreLocation(
-        store=status.store, folder=status.folder or "", key=status.key_secret, cluster=backup.spec.cluster
-    )
     state = RestoreSourceState(
         verdict=_unfit(restore, found, source, physical=physical),
         physical=physical,
@@ -305,10 +303,10 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
         if wanted is None:
             return None
         message = f"Backup {name} is logical, and point-in-time recovery needs a physical one. {_WITHOUT_PHYSICAL}"
-        return Verdict(Readiness.STALLED, "LogicalBackup", message)
+        return Verdict.stalled("LogicalBackup", message)
     if (defect := backup_defect(backup)) is not None and not can_attempt_restore(backup):
         message = f"Backup {name} cannot be relied on. {defect.message} Create a new Restore from another Backup."
-        return Verdict(Readiness.STALLED, defect.reason, message)
+        return Verdict.stalled(defect.reason, message)
     return archive_elsewhere(restore, backup, cluster)
 
 
@@ -323,7 +321,7 @@ def archive_elsewhere(restore: Restore, backup: Object, cluster: DatabaseCluster
             f"recovery reads only one store. Create a new Restore from a Backup in {archive.name}, or to a "
             "`time` before the archive was moved there."
         )
-        return Verdict(Readiness.STALLED, "ArchiveElsewhere", message)
+        return Verdict.stalled("ArchiveElsewhere", message)
     return None
 
 

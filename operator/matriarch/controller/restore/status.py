@@ -9,11 +9,12 @@ from typing import Any
 
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.controller.backup.context import creation_time
-from matriarch.controller.backup.status import JOBS_OWN, one_shot_conditions, parse_time, rfc3339
+from matriarch.controller.backup.status import JOBS_OWN, one_shot_status
 from matriarch.controller.restore.new_cluster import bootstrap_warning
 from matriarch.controller.restore.physical import recovery_fields
 from matriarch.decide.database.libraries import ExtensionUse, encode_uses
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
@@ -40,15 +41,10 @@ def restore_status(
     `report` is the result of the step that ran before this plan. `gone` means that the source cluster no longer exists,
     so the new cluster cannot copy its spec.
     """
-    previous = restore.get("status") or {}
-    generation = restore["metadata"].get("generation", 0)
+    previous = status_of(restore)
     status = {key: value for key, value in previous.items() if key not in JOBS_OWN}
     status.setdefault("startedAt", rfc3339(now))
-    status |= {
-        "observedGeneration": generation,
-        "phase": str(plan.phase),
-        "steps": _steps(previous.get("steps") or (), plan, mode, rfc3339(now)),
-    }
+    status["steps"] = _steps(previous.get("steps") or (), plan, mode, rfc3339(now))
     if plan.step is not None:
         status["step"] = str(plan.step)
     if plan.note_target is not None:
@@ -73,17 +69,11 @@ def restore_status(
         reached = f"{describe_end(status)} {status.get('notRestored', '')}".strip()
         verdict = replace(verdict, message=f"{verdict.message} {reached}".strip())
         warnings = [later_writes.condition(reached)] if "notRestored" in status else []
-    status["conditions"] = one_shot_conditions(previous, plan.phase, verdict, generation, rfc3339(now), *warnings)
-    if plan.finished:
-        status["finishedAt"] = rfc3339(now)
-    if plan.phase is Phase.COMPLETE and not mode.is_live:
         status["rtoSeconds"] = round((now - creation_time(restore)).total_seconds())
         taken = parse_time((status.get("checked") or {}).get("takenAt"))
         if taken is not None and "rpoSeconds" not in status:  # without a recovery target, the RPO is the backup's age
             status["rpoSeconds"] = max(0, round((creation_time(restore) - taken).total_seconds()))
-    if plan.phase is Phase.FAILED:
-        status["error"] = {"reason": plan.verdict.reason, "message": plan.verdict.message[:4096]}
-    return status
+    return status | one_shot_status(restore, plan.phase, verdict, now, *warnings)
 
 
 def describe_end(status: Mapping[str, Any]) -> str:
@@ -155,7 +145,7 @@ def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
 
 def _taken(backup: result.BackupResult) -> str:
     """Return the time of the backup's data: the start of a logical backup, or the end of a physical one."""
-    return rfc3339(datetime.fromisoformat(backup.started if backup.physical is None else backup.finished))
+    return rfc3339(backup.started if backup.physical is None else backup.finished)
 
 
 def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
@@ -211,7 +201,7 @@ def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
         return {
             "backupName": backup.name,
             "location": backup.location,
-            "checked": {key: value for key, value in checked.items() if value is not None},
+            "checked": without_none(checked),
         }
     if report.task == "restore" and report.restore is not None:
         done = report.restore

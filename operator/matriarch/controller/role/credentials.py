@@ -14,10 +14,10 @@ from datetime import datetime, timedelta
 from matriarch.api.role import DEFAULT_OVERLAP_MINUTES, ROTATE, DatabaseRole, Password
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.cluster.objects.desired import password_of
 from matriarch.controller.env import Env
 from matriarch.controller.role.spec import Cluster
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.role.facts import Credentials
 from matriarch.decide.role.rotation import PasswordState, RotationPolicy, login_of, next_state
 from matriarch.kube.client import Object

@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller import sql
 from matriarch.controller.cluster.objects.desired import password_of
 from matriarch.controller.env import Env
-from matriarch.controller.online_import.holds import import_hold
+from matriarch.controller.operations import import_hold
 from matriarch.controller.protected_secrets import SecretGuard
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -23,7 +23,9 @@ from matriarch.controller.role import credentials
 from matriarch.controller.role.server import Connect, apply_roles, drop_role
 from matriarch.controller.role.spec import Cluster, cluster_obstacle, desired_role, read_cluster, spec_problem
 from matriarch.controller.role.status import RoleView, report
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.controller.writes import set_finalizer
+from matriarch.decide.objects import has_finalizer
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, NotFound
 from matriarch.resources import names
@@ -74,14 +76,17 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
     obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name)
     views = _resolve_claims([RoleView(found, DatabaseRole.model_validate(found)) for found in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
-    await _for_each(views, lambda view: _set_finalizer(env, view, wanted=_needs_finalizer(view, can_drop=can_drop)))
+    await _for_each(
+        views,
+        lambda view: set_finalizer(env, view.resource, FINALIZER, present=_needs_finalizer(view, can_drop=can_drop)),
+    )
     views = [view for view in views if not _is_released(view)]
     if cluster is not None and obstacle is None:
         try:
             await _synchronize(env, cluster, [view for view in views if view.verdict is None], now)
         except Unavailable as error:
             log.info("%s: %s", key, error)
-            obstacle = Verdict(Readiness.WORKING, "ClusterUnavailable", f"Waiting: {error}.")
+            obstacle = Verdict.working("ClusterUnavailable", f"Waiting: {error}.")
     if obstacle is not None:
         for view in views:
             view.verdict, view.desired, view.secret = view.verdict or obstacle, None, None
@@ -101,7 +106,7 @@ def _resolve_claims(views: list[RoleView]) -> list[RoleView]:
         for view in others:
             view.rivals = [first.role.metadata.name]
             message = f"DatabaseRole {view.rivals[0]} already manages this role. Delete one of the two."
-            view.verdict = Verdict(Readiness.STALLED, "Conflict", message)
+            view.verdict = Verdict.stalled("Conflict", message)
     return views
 
 
@@ -128,8 +133,7 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
                 view.secret = credentials.plan_secret(role, cluster, application, existing, now)
             view.desired = desired_role(role, cluster, view.secret.credentials if view.secret else None)
         except (Refused, Unavailable) as error:
-            readiness = Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING
-            view.verdict = Verdict(readiness, error.reason, str(error))
+            view.verdict = Verdict.from_error(error)
     desired = [view.desired for view in views if view.desired is not None]
     for connect in servers if desired else ():
         await apply_roles(connect, cluster.database, desired, {view.role.spec.name: view.outcome for view in views})
@@ -157,7 +161,7 @@ async def _publish(env: Env, view: RoleView, cluster: Cluster) -> None:
     try:
         await credentials.write_secret(env, view.role, cluster, view.secret)
     except (ApiError, Unavailable) as error:
-        view.verdict = Verdict(Readiness.WORKING, "SecretNotWritten", f"Cannot write {view.secret.name}: {error}")
+        view.verdict = Verdict.working("SecretNotWritten", f"Cannot write {view.secret.name}: {error}")
 
 
 async def _drop(env: Env, view: RoleView, cluster: Cluster, servers: list[Connect], secret: Object | None) -> None:
@@ -167,7 +171,7 @@ async def _drop(env: Env, view: RoleView, cluster: Cluster, servers: list[Connec
         if secret is not None and credentials.belongs_to(secret, view.role, cluster):
             metadata = secret["metadata"]
             await env.kube.delete("Secret", cluster.namespace, metadata["name"], uid=metadata["uid"])
-    await _set_finalizer(env, view, wanted=False)
+    await set_finalizer(env, view.resource, FINALIZER, present=False)
 
 
 def _needs_finalizer(view: RoleView, *, can_drop: bool) -> bool:
@@ -181,18 +185,7 @@ def _needs_finalizer(view: RoleView, *, can_drop: bool) -> bool:
 
 def _is_released(view: RoleView) -> bool:
     """Return whether the resource is being deleted, and the operator has nothing left to do for it."""
-    metadata = view.resource["metadata"]
-    return bool(metadata.get("deletionTimestamp")) and FINALIZER not in (metadata.get("finalizers") or ())
-
-
-async def _set_finalizer(env: Env, view: RoleView, *, wanted: bool) -> None:
-    metadata = view.resource["metadata"]
-    present = metadata.get("finalizers") or []
-    if (FINALIZER in present) != wanted:
-        finalizers = [*present, FINALIZER] if wanted else [name for name in present if name != FINALIZER]
-        merge = {"metadata": {"resourceVersion": metadata["resourceVersion"], "finalizers": finalizers}}
-        await env.kube.patch("DatabaseRole", metadata["namespace"], metadata["name"], merge)
-        metadata["finalizers"] = finalizers
+    return bool(view.role.metadata.deletion_timestamp) and not has_finalizer(view.resource, FINALIZER)
 
 
 def _next_poll(view: RoleView, now: datetime) -> float:

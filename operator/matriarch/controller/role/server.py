@@ -17,7 +17,7 @@ from matriarch.decide.role.definition import Roles, definition_changes, membersh
 from matriarch.decide.role.facts import Change, DesiredRole
 from matriarch.decide.role.privileges import missing_objects, privilege_changes
 from matriarch.decide.role.rotation import login_roles
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
 
@@ -86,7 +86,7 @@ async def apply_roles(
             if database == home:
                 raise
             for role in roles:
-                outcomes[role.name].failure = Verdict(Readiness.WORKING, error.reason, f"Waiting: {error}.")
+                outcomes[role.name].failure = Verdict.working(error.reason, f"Waiting: {error}.")
 
 
 async def drop_role(connect: Connect, home: str, name: str) -> None:
@@ -126,10 +126,10 @@ async def _define(connection: Connection, desired: Sequence[DesiredRole], outcom
         outcome = outcomes[role.name]
         if "SUPERUSER" in (roles[role.name].attributes if role.name in roles else ()) and not role.is_managed:
             message = f"Role {quote(role.name)} is a superuser. Run ALTER ROLE ... NOSUPERUSER to adopt it."
-            outcome.is_defined, outcome.failure = False, Verdict(Readiness.STALLED, "SuperuserRefused", message)
+            outcome.is_defined, outcome.failure = False, Verdict.stalled("SuperuserRefused", message)
         elif not role.is_managed and (superuser := _retained_superuser(role, roles)) is not None:
             message = f"Role {quote(role.name)} belongs to {quote(superuser)}. Revoke that membership to adopt it."
-            outcome.is_defined, outcome.failure = False, Verdict(Readiness.STALLED, "SuperuserRefused", message)
+            outcome.is_defined, outcome.failure = False, Verdict.stalled("SuperuserRefused", message)
         elif not await _apply(connection, changes, outcome):
             outcome.is_defined = False
     if any(plans):
@@ -141,7 +141,7 @@ async def _define(connection: Connection, desired: Sequence[DesiredRole], outcom
         outcome.absences[-1] |= {f"role {quote(group)}" for group in role.member_of or () if group not in roles}
         if (superuser := _reachable_superuser(role.member_of, roles)) is not None:
             message = f"memberOf leads to {quote(superuser)}, which amounts to superuser access. Remove that entry."
-            outcome.failure = Verdict(Readiness.STALLED, "SuperuserRefused", message)
+            outcome.failure = Verdict.stalled("SuperuserRefused", message)
         else:
             await _apply(connection, membership_changes(role, roles), outcome)
 
@@ -188,6 +188,6 @@ async def _execute(connection: Connection, sql: str) -> Verdict | None:
         if state.startswith(_CONNECTION_LOST):
             raise
         if state.startswith(_CONTENTION):
-            return Verdict(Readiness.WORKING, "DatabaseBusy", f"A statement will be retried: {cause}.")
-        return Verdict(Readiness.STALLED, "StatementFailed", f"PostgreSQL rejected a statement: {cause}.")
+            return Verdict.working("DatabaseBusy", f"A statement will be retried: {cause}.")
+        return Verdict.stalled("StatementFailed", f"PostgreSQL rejected a statement: {cause}.")
     return None

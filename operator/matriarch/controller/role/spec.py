@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from matriarch.api.cluster.topology import MODES
 from matriarch.api.model import refusals
 from matriarch.api.role import ROTATE, DatabaseRole
+from matriarch.decide.objects import status_of, without_none
 from matriarch.decide.role.facts import Credentials, DesiredRole, Grant
 from matriarch.decide.role.privileges import PRESETS
 from matriarch.decide.role.rotation import login_roles
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.config.client_rules import named_users
 from matriarch.topology.fdw.installation import SHARD_ROLE
@@ -46,20 +47,20 @@ def read_cluster(resource: Object) -> Cluster:
 def cluster_obstacle(name: str, resource: Object | None) -> Verdict | None:
     """Return why no role can be applied to this cluster now, or None."""
     if resource is None or resource["metadata"].get("deletionTimestamp"):
-        return Verdict(Readiness.WORKING, "ClusterMissing", f"Waiting for the DatabaseCluster {name}.")
-    spec, conditions = resource["spec"], (resource.get("status") or {}).get("conditions") or ()
+        return Verdict.working("ClusterMissing", f"Waiting for the DatabaseCluster {name}.")
+    spec, conditions = resource["spec"], status_of(resource).get("conditions") or ()
     if spec.get("engine") == "sqlite":
-        return Verdict(Readiness.STALLED, "NotSupported", f"{name} is a SQLite database, which has no roles.")
+        return Verdict.stalled("NotSupported", f"{name} is a SQLite database, which has no roles.")
     for owner in resource["metadata"].get("ownerReferences") or ():
         if owner["kind"] == "DatabaseCluster":
-            return Verdict(Readiness.STALLED, "NotSupported", f"{name} is a member: name {owner['name']} instead.")
+            return Verdict.stalled("NotSupported", f"{name} is a member: name {owner['name']} instead.")
     if spec.get("hibernate"):
-        return Verdict(Readiness.WORKING, "ClusterHibernated", f"The role is applied when {name} runs again.")
+        return Verdict.working("ClusterHibernated", f"The role is applied when {name} runs again.")
     if (spec.get("replica") or {}).get("enabled"):
         message = f"{name} has the roles of its source. This role is applied once {name} is promoted."
-        return Verdict(Readiness.WORKING, "ReplicaCluster", message)
+        return Verdict.working("ReplicaCluster", message)
     if not any(c["type"] == "Available" and c["status"] == "True" for c in conditions):
-        return Verdict(Readiness.WORKING, "ClusterUnavailable", f"Waiting for {name} to accept writes.")
+        return Verdict.working("ClusterUnavailable", f"Waiting for {name} to accept writes.")
     return None
 
 
@@ -109,7 +110,7 @@ def desired_role(role: DatabaseRole, cluster: Cluster, credentials: Credentials 
     return DesiredRole(
         name=spec.name,
         database=spec.database or cluster.database,
-        attributes={keyword: on for keyword, on in attributes.items() if on is not None},
+        attributes=without_none(attributes),
         connection_limit=limit,
         member_of=None if groups is None else frozenset(groups),
         makes_backups=spec.preset == "backup",

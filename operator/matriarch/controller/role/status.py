@@ -6,11 +6,12 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from matriarch.api.role import DatabaseRole
-from matriarch.controller.backup.status import rfc3339
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.role.credentials import SecretPlan
 from matriarch.controller.role.server import Outcome
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.controller.writes import apply_status
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
+from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.role.facts import DesiredRole
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -33,12 +34,12 @@ class RoleView:
 
 async def report(env: Env, view: RoleView, now: datetime) -> None:
     """Write the status if it has changed, and record Events for drift, rotations and refusals."""
-    metadata, previous = view.role.metadata, view.resource.get("status") or {}
+    metadata, previous = view.role.metadata, status_of(view.resource)
     verdict = view.verdict or _verdict(view.outcome)
     was_applied = view.role.status.applied_generation == metadata.generation
     if verdict.reason in _PAUSES and was_applied and previous.get("phase") == Readiness.READY:
         return  # A failover or hibernation changes nothing about the role.
-    status = {**previous, **_applied_fields(view, verdict), "observedGeneration": metadata.generation}
+    status = {**previous, **_applied_fields(view, verdict)}
     drift = list(dict.fromkeys(c.summary for c in view.outcome.changes if c.is_drift)) if was_applied else []
     if drift:
         status["lastDrift"] = {"correctedAt": rfc3339(now), "corrections": drift[:20]}
@@ -50,13 +51,11 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
     if view.rivals:
         message = f"The same role is also claimed by DatabaseRole {', '.join(view.rivals)}. Keep only one."
         wanted.append(Condition("Conflict", "True", "Conflict", message))
-    status["phase"] = str(verdict.standing)
-    status["conditions"] = conditions(previous.get("conditions") or (), wanted, metadata.generation, rfc3339(now))
+    status |= common_status(view.resource, verdict.standing, wanted, now)
     status = {key: value for key, value in status.items() if value not in (None, [])}
     if status == previous:
         return
-    target = {"name": metadata.name, "namespace": metadata.namespace, "uid": metadata.uid}
-    await env.kube.apply_status({"kind": "DatabaseRole", "metadata": target, "status": status}, manager=MANAGER)
+    await apply_status(env, view.resource, status, if_same="uid")
     if verdict.standing is Readiness.STALLED and previous.get("phase") != Readiness.STALLED:
         await env.recorder.record(view.resource, verdict.reason, verdict.message, kind="Warning")
 
@@ -66,8 +65,8 @@ def _verdict(outcome: Outcome) -> Verdict:
         return outcome.failure
     if outcome.missing:
         message = f"Everything else is applied. Waiting for {', '.join(outcome.missing)}."
-        return Verdict(Readiness.WORKING, "WaitingForObjects", message)
-    return Verdict(Readiness.READY, "Applied", "The role matches its spec.")
+        return Verdict.working("WaitingForObjects", message)
+    return Verdict.ready("Applied", "The role matches its spec.")
 
 
 def _applied_fields(view: RoleView, verdict: Verdict) -> Object:

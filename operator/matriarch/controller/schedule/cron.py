@@ -17,9 +17,9 @@ from cronsim import CronSim, CronSimError
 from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
-from matriarch.controller.backup.status import parse_time
 from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.cron import NEVER, Fires
+from matriarch.decide.objects import parse_time
 
 MACROS = {
     "@hourly": "0 * * * *",

@@ -17,8 +17,6 @@ from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import OF_CLUSTER, BackupContext
-from matriarch.controller.backup.job import SCHEDULE_LABEL
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, expire_soon, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
@@ -29,9 +27,11 @@ from matriarch.decide.backup.outcome import can_attempt_restore
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
 from matriarch.decide.jobs import check_dependencies
+from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
+from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.jobs.drill_job import drill_job, has_claim
 
 
@@ -62,7 +62,7 @@ async def read_drill_state(
         job_status = await read_job(env, context.namespace, active.job, schedule.metadata.uid, context.now)
     backup = _newest_good(context, schedule.metadata.name)
     facts = _facts(schedule, context, backup, job_status, resumed)
-    if latest(found.get("status") or {}, asked=facts.asked) is None:
+    if latest(status_of(found), asked=facts.asked) is None:
         facts = replace(facts, last=None)
     plan = plan_drill(facts)
     if plan.begin is not None and backup is not None:
@@ -70,10 +70,7 @@ async def read_drill_state(
     restored = next((b for b in context.backups if active and b["metadata"]["name"] == active.backup), None)
     chosen = backup if plan.begin is not None else restored
     status = drill_status(found, plan, context, job_status.report, chosen)
-    conditions: tuple[Condition, ...] = ()
-    if plan.restorable is not None:
-        restorable = plan.restorable
-        conditions = (Condition("Restorable", restorable.status, restorable.reason, restorable.message[:4096]),)
+    conditions = (plan.restorable,) if plan.restorable else ()
     return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=job_status)
 
 
@@ -122,7 +119,7 @@ def _newest_good(context: BackupContext, schedule: str) -> Object | None:
     good = [
         b
         for b in context.backups
-        if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule
+        if labels_of(b).get(SCHEDULE_LABEL) == schedule
         and can_attempt_restore(b)
         and b["status"].get("finishedAt")
         and b["status"].get("backupName")
@@ -141,17 +138,17 @@ async def _blocked(env: Env, schedule: BackupSchedule, context: BackupContext, b
     """Return why a drill Job could not restore this Backup. This is checked before the Job is created."""
     if context.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} does not exist, and a drill needs its image and settings."
-        return Verdict(Readiness.STALLED, "MissingCluster", message)
+        return Verdict.stalled("MissingCluster", message)
     place = store.location_of(Backup.model_validate(backup))
     if place is None:
         message = f"Backup {backup['metadata']['name']} does not record which store holds it."
-        return Verdict(Readiness.STALLED, "UnknownStore", message)
+        return Verdict.stalled("UnknownStore", message)
     if missing := check_dependencies(await store.needs(env.kube, context.namespace, place)):
         return missing
     try:
         schedule_drill_job.drill_templates(env, schedule, context, backup, place, "", backup)
     except Refused as error:
-        return Verdict(Readiness.STALLED, error.reason, str(error))
+        return Verdict.stalled(error.reason, str(error))
     return None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from matriarch.api.backup.drill import Drill, DrillStorage
+from matriarch.api.backup.drill import Drill, DrillResources, DrillStorage
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
@@ -59,13 +59,7 @@ def drill_templates(
             f"{TASK_LIMIT}: shorten them, or move them into database views.",
             reason="QueriesTooLong",
         )
-    asked = drill.resources
-    return made, DrillJobTemplate(
-        timeout=timeout,
-        volume=drill_volume(drill.storage, parsed),
-        requests=dict((asked.requests if asked else None) or {}),
-        limits=dict((asked.limits if asked else None) or {}),
-    )
+    return made, temporary_copy(parsed, drill.storage, drill.resources, timeout)
 
 
 def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
@@ -101,7 +95,7 @@ def _archive_is_beside(context: BackupContext, place: StoreLocation) -> bool:
     The Job reads the archive in the backup's folder. After an in-place restore, that is the archive of the replaced
     data, which no longer grows.
     """
-    archive = context.defaults.wal_archive if context.defaults is not None else None
+    archive = context.archive
     if archive is None or place.store.local is not None:
         return False
     above = StoreLocation(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
@@ -124,6 +118,13 @@ def archive_behind(context: BackupContext, backup: Object) -> int | None:
     if not any(c.type == "ArchivingWal" and c.status == "True" for c in cluster.status.conditions):
         return None
     return cluster.status.wal_archive.oldest_pending_seconds or 0
+
+
+def temporary_copy(
+    backup: Backup, storage: DrillStorage | None, resources: DrillResources | None, timeout: int
+) -> DrillJobTemplate:
+    given, volume = resources or DrillResources(), drill_volume(storage, backup)
+    return DrillJobTemplate(timeout=timeout, volume=volume, requests=given.requests or {}, limits=given.limits or {})
 
 
 def drill_volume(asked: DrillStorage | None, backup: Backup) -> DrillVolume:

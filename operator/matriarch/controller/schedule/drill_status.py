@@ -8,9 +8,9 @@ from typing import Any
 from matriarch.api.backup.drill import ANNOTATION
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.schedule import cron, drill_job
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.restore.drill import DrillPlan, FinishedDrill, LastDrill
 from matriarch.decide.restore.retention_hold import blocking_drill, hold_message, is_conclusive
 from matriarch.jobs import result
@@ -29,7 +29,7 @@ def drill_status(
     found: Object, plan: DrillPlan, context: BackupContext, report: result.Result | None, backup: Object | None
 ) -> dict[str, Any]:
     """Return the fields `drill`, `lastDrill` and `drills`. `backup` is the Backup of the starting or running drill."""
-    previous = found.get("status") or {}
+    previous = status_of(found)
     status = _present(found, plan, context, backup)
     records = list(previous.get("drills") or ())
     last = previous.get("lastDrill")
@@ -39,7 +39,7 @@ def drill_status(
         last = _record(plan.ended, context, figures, backup, active.get("archiveBehindSeconds"))
         records = kept_records([last, *records])
     made = {"drill": status or None, "lastDrill": last, "drills": records or None}
-    return {key: value for key, value in made.items() if value is not None}
+    return without_none(made)
 
 
 def kept_records(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -74,7 +74,7 @@ def retention_hold_reason(schedule: BackupSchedule, status: Mapping[str, Any]) -
 
 def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Object | None) -> dict[str, Any]:
     schedule = BackupSchedule.model_validate(found)
-    before = (found.get("status") or {}).get("drill") or {}
+    before = status_of(found).get("drill") or {}
     active = None if plan.ended is not None else before.get("active")
     if active is not None and plan.job_seen:
         active = {**active, "jobSeen": True}
@@ -83,19 +83,19 @@ def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Obj
             "backup": plan.begin.backup,
             "job": drill_job.name_of(schedule, backup["metadata"]["uid"], context.now.isoformat()),
             "startedAt": rfc3339(context.now),
-            "scheduledFor": rfc3339(plan.begin.scheduled) if plan.begin.scheduled else None,
+            "scheduledFor": rfc3339(plan.begin.scheduled),
             "archiveBehindSeconds": drill_job.archive_behind(context, backup),
         }
-        active = {key: value for key, value in active.items() if value is not None}
+        active = without_none(active)
     made = {
-        "since": rfc3339(plan.since) if plan.since else None,
+        "since": rfc3339(plan.since),
         "timing": cron.timing(schedule, schedule.spec.drill.cron) if schedule.spec.drill else None,
-        "nextRun": rfc3339(plan.next_run) if plan.next_run else None,
-        "lastRun": rfc3339(plan.last_run) if plan.last_run else None,
+        "nextRun": rfc3339(plan.next_run),
+        "lastRun": rfc3339(plan.last_run),
         "handled": plan.handled,
         "active": active,
     }
-    return {key: value for key, value in made.items() if value is not None}
+    return without_none(made)
 
 
 def _record(
@@ -103,13 +103,13 @@ def _record(
 ) -> dict[str, Any]:
     made: dict[str, Any] = {
         "backup": ended.backup,
-        "backupId": ((backup or {}).get("status") or {}).get("id"),
+        "backupId": status_of(backup).get("id"),
         "result": "Passed" if ended.passed else "Failed",
         "reason": ended.reason or "Unknown",
         "message": ended.message[:1024],
         "startedAt": rfc3339(ended.started),
         "finishedAt": rfc3339(context.now),
-        "scheduledFor": rfc3339(ended.scheduled) if ended.scheduled else None,
+        "scheduledFor": rfc3339(ended.scheduled),
     }
     if figures is not None:
         newest = parse_time(figures.newest_transaction)
@@ -119,14 +119,14 @@ def _record(
             "checkSeconds": figures.checks,
             "rtoSeconds": round(figures.recovery, 3),
             "rpoSeconds": _rpo(figures.age, behind),
-            "newestTransactionAt": rfc3339(newest) if newest else None,
+            "newestTransactionAt": rfc3339(newest),
             "sizeBytes": figures.size,
             "tables": figures.tables,
             "queries": figures.queries,
             "lsn": figures.lsn,
             "timeline": figures.timeline,
         }
-    return {key: value for key, value in made.items() if value is not None}
+    return without_none(made)
 
 
 def _rpo(age: float, behind: int | None) -> float:

@@ -20,12 +20,10 @@ from matriarch.controller.backup.context import (
     is_finished,
     is_pinned,
 )
-from matriarch.controller.backup.job import SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.backup.restorability import record_attempt
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.bootstrap.state import is_searching
-from matriarch.controller.env import MANAGER, Env
-from matriarch.controller.jobs.lifecycle import clean_up
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import clean_up, create_if_absent
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -34,6 +32,7 @@ from matriarch.controller.schedule import drill as schedule_drill
 from matriarch.controller.schedule import retention as schedule_retention
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.controller.topology import schedules as member_schedules
+from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
 from matriarch.decide.backup.schedule import (
     CLUSTER_LOOK,
@@ -44,14 +43,22 @@ from matriarch.decide.backup.schedule import (
     plan_schedule,
     run_name,
 )
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import (
+    annotations_of,
+    condition_of,
+    labels_of,
+    parse_time,
+    rfc3339,
+    status_of,
+    without_none,
+)
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
 from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
-from matriarch.kube.errors import Conflict
-from matriarch.resources.names import BACKUP_OF_LABEL
+from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
 
 RETENTION_LOOK = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
 _ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
@@ -75,16 +82,16 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         env.queue.add_after(Key("BackupSchedule", key.namespace, parent), 2.0)  # it sums up this one's status
     drill = await schedule_drill.read_drill_state(found, schedule, context, env, cron.resumed_at(schedule, context.now))
     if drill.plan.ended is not None and drill.backup is not None:
-        file = (drill.backup.get("status") or {}).get("backupName")
+        file = status_of(drill.backup).get("backupName")
         await record_attempt(env, key.namespace, file, drill.job.report, "A drill")
-    doubt = drill_status.retention_hold_reason(schedule, drill.status)
-    retention = await schedule_retention.read_retention_state(schedule, context, env, doubt)
+    drill_hold = drill_status.retention_hold_reason(schedule, drill.status)
+    retention = await schedule_retention.read_retention_state(schedule, context, env, drill_hold)
     plan = plan_schedule(_facts(found, schedule, context, retention))
     await clean_up(env, retention.job, delete=retention.outdated)
     await _prune_and_create(env, found, schedule, plan)
     retains = plan.retention_after is not None
     if plan.retention_after is not None and (
-        refused := await schedule_retention.start(env, found, schedule, context, plan.retention_after, doubt)
+        refused := await schedule_retention.start(env, found, schedule, context, plan.retention_after, drill_hold)
     ):  # leave retention unrecorded, so that the next reconcile retries it
         plan = replace(plan, retention_after=None)
         retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
@@ -97,7 +104,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         retention.status,
         drill.status,
         drill.conditions,
-        doubt,
+        drill_hold,
         exclusive=drill.plan.begin is not None or drill.plan.ended is not None,
     )
     await schedule_drill.execute_drill_plan(env, found, schedule, context, drill)
@@ -161,15 +168,13 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
     fires, refusal = cron.read(spec.cron, spec.time_zone, context.now)
     if context.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
         refusal = refusal or unsupported.message
-    made = parse_time(schedule.metadata.creation_timestamp)
-    assert made is not None
-    of_it = [b for b in context.backups if _is_of(b, schedule.metadata.name)]
+    own = [b for b in context.backups if _is_of(b, schedule.metadata.name)]
     drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
     return ScheduleFacts(
         name=schedule.metadata.name,
         cluster=spec.cluster,
         missing=_missing(found, context),
-        created=made,
+        created=creation_time(found),
         now=context.now,
         refusal=refusal,
         fires=fires,
@@ -184,7 +189,7 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
                 proven=run.backup_id in context.proven,
                 pinned=run.pinned or run.backup_id in context.read or run.name == drilled,
             )
-            for run in map(_run, of_it)
+            for run in map(_run, own)
         ),
         catch_up=timedelta(seconds=spec.starting_deadline_seconds) if spec.starting_deadline_seconds else None,
         overlap=spec.concurrency == "Allow",
@@ -196,7 +201,7 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
         other_backups={
             b["status"]["id"]: b["metadata"]["name"]
             for b in context.backups
-            if not _is_of(b, schedule.metadata.name) and "id" in (b.get("status") or {})
+            if not _is_of(b, schedule.metadata.name) and "id" in status_of(b)
         },
     )
 
@@ -217,9 +222,8 @@ def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
     """Return how long the cluster has been missing, according to the schedule's Ready condition."""
     if context.cluster_object is not None:
         return None
-    previous = (schedule.get("status") or {}).get("conditions") or ()
-    ready = next((c for c in previous if c["type"] == "Ready" and c["reason"] == "MissingCluster"), None)
-    since = parse_time(ready["lastTransitionTime"]) if ready is not None else None
+    ready = condition_of(schedule, "Ready")
+    since = parse_time(ready["lastTransitionTime"]) if ready.get("reason") == "MissingCluster" else None
     return context.now - (since or context.now)
 
 
@@ -228,11 +232,11 @@ def _or(value: int | None, otherwise: int) -> int:
 
 
 def _is_of(backup: Object, schedule: str) -> bool:
-    return (backup["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule
+    return labels_of(backup).get(SCHEDULE_LABEL) == schedule
 
 
 def _run(backup: Object) -> Run:
-    metadata, status = backup["metadata"], backup.get("status") or {}
+    metadata, status = backup["metadata"], status_of(backup)
     defect = backup_defect(backup)  # kept in the store, and never counted as a success
     return Run(
         name=metadata["name"],
@@ -253,7 +257,7 @@ def _scheduled(backup: Object) -> datetime:
     Any user who creates a Backup can set the annotation, and a bad value must not block the schedule.
     """
     try:
-        found = parse_time((backup["metadata"].get("annotations") or {}).get(SCHEDULED_FOR))
+        found = parse_time(annotations_of(backup).get(SCHEDULED_FOR))
     except ValueError:
         found = None
     return found if found is not None and found.tzinfo is not None else creation_time(backup)
@@ -261,36 +265,11 @@ def _scheduled(backup: Object) -> datetime:
 
 async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
     """Create the Backup for one scheduled time. It has no owner reference, so it outlives a deleted schedule."""
-    spec: dict[str, Any] = {"cluster": schedule.spec.cluster}
-    for field in ("method", "format", "jobs", "store", "target"):
-        if (value := getattr(schedule.spec, field)) is not None:
-            spec[field] = value
-    if schedule.spec.max_rate is not None:
-        spec["maxRate"] = schedule.spec.max_rate
-    if schedule.spec.incremental is not None:
-        spec["incremental"] = schedule.spec.incremental.model_dump(by_alias=True, exclude_none=True)
-    name = run_name(schedule.metadata.name, scheduled)
-    try:
-        await env.kube.create(
-            {
-                "kind": "Backup",
-                "metadata": {
-                    "name": name,
-                    "namespace": schedule.metadata.namespace,
-                    "labels": {
-                        SCHEDULE_LABEL: schedule.metadata.name,
-                        BACKUP_OF_LABEL: schedule.spec.cluster,
-                    },
-                    "annotations": {SCHEDULED_FOR: rfc3339(scheduled)},
-                },
-                "spec": spec,
-            }
-        )
-    except Conflict as e:
-        if not e.exists:
-            raise
-        return
-    await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
+    fields = {"cluster", "method", "format", "jobs", "store", "target", "max_rate", "incremental"}
+    spec, own = schedule.spec.model_dump(by_alias=True, exclude_none=True, include=fields), schedule.metadata
+    name, annotations = run_name(own.name, scheduled), {SCHEDULED_FOR: rfc3339(scheduled)}
+    if await create_if_absent(env, backup_resource(own.namespace, name, spec, annotations, own.name)):
+        await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
 
 
 async def _report(
@@ -302,18 +281,17 @@ async def _report(
     retention: Mapping[str, Any],
     drills: Mapping[str, Any],
     drill_conditions: tuple[Condition, ...],
-    doubt: str = "",
+    drill_hold: str = "",
     *,
     exclusive: bool = False,
 ) -> None:
-    generation, previous = found["metadata"].get("generation", 0), found.get("status") or {}
+    previous = status_of(found)
     wanted = [*readiness_conditions(plan.verdict), *drill_conditions]
     suspended = bool(schedule.spec.suspend)
-    was_suspended = any(c.get("type") == "Suspended" for c in previous.get("conditions") or ())
     if context.hibernates:
         message = f"Scheduled backups are suspended while DatabaseCluster {context.name} hibernates."
         wanted.append(Condition("Suspended", "True", "ClusterHibernated", message))
-    elif suspended or was_suspended:
+    elif suspended or condition_of(found, "Suspended"):
         message = "Scheduled backups are suspended." if suspended else "Scheduled backups have resumed."
         wanted.append(
             Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
@@ -331,17 +309,15 @@ async def _report(
     failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
     newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
     retained = {"after": plan.retention_after} if plan.retention_after else dict(retention)
-    if doubt:
-        retained |= {"frozen": doubt[:1024], "frozenReason": DRILL_FAILED}
-    since = cron.changed_at(schedule, context.now)
+    if drill_hold:
+        retained |= {"frozen": drill_hold[:1024], "frozenReason": DRILL_FAILED}
+    phase = "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active"
     status = {
-        "observedGeneration": generation,
-        "phase": "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active",
-        "conditions": conditions(previous.get("conditions") or (), wanted, generation, rfc3339(context.now)),
-        "since": rfc3339(since) if since else None,
+        **common_status(found, phase, wanted, context.now),
+        "since": rfc3339(cron.changed_at(schedule, context.now)),
         "timing": cron.timing(schedule, schedule.spec.cron),
-        "nextRun": rfc3339(plan.next_run) if plan.next_run else None,
-        "lastRun": rfc3339(plan.last_run) if plan.last_run else None,
+        "nextRun": rfc3339(plan.next_run),
+        "lastRun": rfc3339(plan.last_run),
         "lastBackup": newest or previous.get("lastBackup"),
         "lastSuccess": rfc3339(plan.last_success) if plan.last_success else previous.get("lastSuccess"),
         "lastFailure": rfc3339(max(failures)) if failures else previous.get("lastFailure"),
@@ -349,12 +325,10 @@ async def _report(
         "retention": retained or None,
         **drills,
     }
-    status = {key: value for key, value in status.items() if value is not None}
+    status = without_none(status)
     if status == previous:
         return
-    metadata = {"name": schedule.metadata.name, "namespace": schedule.metadata.namespace}
-    if exclusive:
-        metadata["resourceVersion"] = found["metadata"]["resourceVersion"]  # a drill must begin and end only once
-    await env.kube.apply_status({"kind": "BackupSchedule", "metadata": metadata, "status": status}, manager=MANAGER)
+    # A drill must begin and end only once.
+    await apply_status(env, found, status, if_same="resourceVersion" if exclusive else None)
     if plan.verdict.standing is Readiness.STALLED:
         await env.recorder.record(found, plan.verdict.reason, plan.verdict.message, kind="Warning")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from matriarch.api.backup.schedule import BackupSchedule
@@ -16,7 +16,6 @@ from matriarch.api.cluster import defaults
 from matriarch.common.jsonclass import encode
 from matriarch.controller.backup import store, store_maintenance
 from matriarch.controller.backup.context import BackupContext, is_pinned
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
@@ -24,8 +23,9 @@ from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.outcome import can_attempt_restore, is_unrestorable
 from matriarch.decide.backup.schedule import RetentionRun
-from matriarch.decide.jobs import JobState
+from matriarch.decide.objects import rfc3339, status_of, without_none
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
+from matriarch.decide.waits import WaitState
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
@@ -45,11 +45,11 @@ class RetentionState:
 
 
 async def read_retention_state(
-    schedule: BackupSchedule, context: BackupContext, env: Env, doubt: str
+    schedule: BackupSchedule, context: BackupContext, env: Env, drill_hold: str
 ) -> RetentionState:
     """Read the state of the latest retention Job.
 
-    `doubt` is the reason why a failed drill puts retention on hold. It is not included in the returned status.
+    `drill_hold` is the reason why a failed drill puts retention on hold. It is not included in the returned status.
     """
     remembered = schedule.status.retention
     if remembered is None or not remembered.after:
@@ -59,38 +59,28 @@ async def read_retention_state(
         status.pop("frozen", None)
     name = _job_name(schedule, remembered.after)
     job_status = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, context.now)
-    deleted = job_status.report.deleted if job_status.report is not None else ()
-    if job_status.job is None or job_status.manifest is None:  # deleted an hour after it finished, perhaps unobserved
+    job, report = job_status.outcome("retention run", context.now), job_status.report
+    run = RetentionRun(after=remembered.after, state="done", deleted=report.deleted if report else ())
+    if job.state is not WaitState.RUNNING:
         status.setdefault("finishedAt", rfc3339(context.now))
-        return RetentionState(RetentionRun(after=remembered.after, state="done"), status)
-    if job_status.job.state is JobState.ACTIVE:
+    if job_status.job is None or job_status.manifest is None:  # deleted an hour after it finished, perhaps unobserved
+        return RetentionState(run, status)
+    if job.state is WaitState.RUNNING:
         idle = job_status.job.pending or job_status.job.podless
-        if idle and _is_outdated(job_status.manifest, schedule, context, remembered.after, doubt):
-            return RetentionState(
-                job=job_status, outdated=True
-            )  # treated as never started, so a new Job follows at once
-        status.pop("frozen", None)
-        if waits := await _waits(job_status, remembered.after, context, env):
-            status["frozen"] = waits[:1024]
-        return RetentionState(RetentionRun(after=remembered.after, state="active"), status, job_status)
-    status.setdefault("finishedAt", rfc3339(context.now))
-    if job_status.report is not None and job_status.report.ok:
-        status["deleted"] = len(deleted)
-        if job_status.report.backups is not None:
-            status["kept"] = job_status.report.backups
-        status |= _announced(job_status.report)
-        status.pop("frozen", None)
-        if job_status.report.warnings:
-            status["frozen"] = "; ".join(job_status.report.warnings)[:1024]
-        return RetentionState(RetentionRun(after=remembered.after, state="done", deleted=deleted), status, job_status)
-    message = (
-        job_status.report.message if job_status.report is not None else f"Job {name} failed ({job_status.job.reason})."
-    )
-    status["frozen"] = message[:1024]
-    return RetentionState(RetentionRun(after=remembered.after, state="failed", deleted=deleted), status, job_status)
+        if idle and _is_outdated(job_status.manifest, schedule, context, run.after, drill_hold):
+            return RetentionState(job=job_status, outdated=True)  # treated as never started, so a new Job follows
+        place = _place_after(run.after, context)
+        missing = await store.missing_prerequisite(env.kube, context.namespace, place) if place else ""
+        run, frozen = RetentionRun(after=run.after, state="active"), missing or job.message
+    elif job.state is WaitState.SUCCEEDED and report is not None:
+        status |= without_none({"deleted": len(run.deleted), "kept": report.backups}) | _announced(report)
+        frozen = "; ".join(report.warnings)
+    else:
+        run, frozen = replace(run, state="failed"), job.message
+    return RetentionState(run, without_none(status | {"frozen": frozen[:1024] or None}), job_status)
 
 
-def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, after: str, doubt: str) -> bool:
+def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, after: str, drill_hold: str) -> bool:
     """Whether a Job that has not started would get other rules now, or should wait.
 
     It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
@@ -100,15 +90,8 @@ def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, 
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
-    wanted = encode(_rules(schedule, context, place, doubt))
+    wanted = encode(_rules(schedule, context, place, drill_hold))
     return any(given.get(key) != wanted.get(key) for key in {*given, *wanted} - {"asked", "expected"})
-
-
-async def _waits(job_status: JobStatus, after: str, context: BackupContext, env: Env) -> str:
-    """Return a sentence that explains why the Job does not start."""
-    place = _place_after(after, context)
-    lacks = await store.missing_prerequisite(env.kube, context.namespace, place) if place is not None else ""
-    return lacks or (job_status.job.waiting if job_status.job is not None else "")
 
 
 def _announced(report: Result) -> dict[str, Any]:
@@ -124,7 +107,7 @@ def _job_name(schedule: BackupSchedule, after: str) -> str:
 
 
 async def start(
-    env: Env, owner: Object, schedule: BackupSchedule, context: BackupContext, after: str, doubt: str
+    env: Env, owner: Object, schedule: BackupSchedule, context: BackupContext, after: str, drill_hold: str
 ) -> str:
     """Start retention in the store of the Backup with uid `after`. Return why it cannot start now, or ""."""
     place = _place_after(after, context)
@@ -132,7 +115,7 @@ async def start(
         return ""
     if context.choosing:
         return f"Waiting for Restore {context.choosing} to check its backup, because it may choose any of them."
-    rules, name = _rules(schedule, context, place, doubt), _job_name(schedule, after)
+    rules, name = _rules(schedule, context, place, drill_hold), _job_name(schedule, after)
     try:
         await create_job(env, job_template(env, context, place, rules, name=name, owner=owner))
     except REFUSALS as e:
@@ -141,7 +124,7 @@ async def start(
 
 
 def _rules(
-    schedule: BackupSchedule, context: BackupContext, place: StoreLocation, doubt: str
+    schedule: BackupSchedule, context: BackupContext, place: StoreLocation, drill_hold: str
 ) -> repository_spec.Retention:
     rules = defaults.retention(schedule.spec)
     return repository_spec.Retention(
@@ -152,7 +135,9 @@ def _rules(
         monthly=rules.monthly,
         yearly=rules.yearly,
         grace_hours=rules.grace_hours or 0,
-        dry_run=bool(rules.dry_run or doubt),  # a dry run still cleans up killed backups and lists what would expire
+        dry_run=bool(
+            rules.dry_run or drill_hold
+        ),  # a dry run still cleans up killed backups and lists what would expire
         schedule=schedule.metadata.name,
         store_days=rules.store_days,
         schedules=tuple(sorted(s["metadata"]["name"] for s in context.schedules)) if rules.store_days else (),
@@ -172,29 +157,17 @@ def _pinned(context: BackupContext) -> tuple[str, ...]:
     A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
     """
     pinned = [b for b in context.backups if is_pinned(b)]
-    return tuple(str((b.get("status") or {}).get("id") or b["metadata"]["name"]) for b in pinned)
+    return tuple(str(status_of(b).get("id") or b["metadata"]["name"]) for b in pinned)
 
 
 def _in_use(schedule: BackupSchedule, context: BackupContext) -> tuple[str, ...]:
     """Return the id of the backup that a running drill is reading."""
     active = schedule.status.drill.active if schedule.status.drill else None
-    if active is None:
-        return ()
-    ids = [(b.get("status") or {}).get("id") for b in context.backups if b["metadata"]["name"] == active.backup]
-    return tuple(str(i) for i in ids if i)
+    backup_id = status_of(context.backup_named(active.backup)).get("id") if active else None
+    return (backup_id,) if backup_id else ()
 
 
 def _place_after(after: str, context: BackupContext) -> StoreLocation | None:
     """Return the location of the complete Backup with uid `after`, using the store settings in its status."""
     backup = next((b for b in context.backups if b["metadata"]["uid"] == after), None)
-    if backup is None:
-        return None
-    parsed = Backup.model_validate(backup)
-    if parsed.status.store is None:
-        return None
-    return StoreLocation(
-        store=parsed.status.store,
-        folder=parsed.status.folder or "",
-        key=parsed.status.key_secret,
-        cluster=parsed.spec.cluster,
-    )
+    return store.location_of(Backup.model_validate(backup)) if backup is not None else None

@@ -18,15 +18,16 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.units import quantity
 from matriarch.controller import sql
 from matriarch.controller.bootstrap.state import awaited_restore
-from matriarch.controller.database.availability import is_replica
 from matriarch.controller.env import Env
-from matriarch.controller.metrics.registry import METRICS
-from matriarch.controller.online_import.holds import import_hold
+from matriarch.controller.metrics.registry import METRICS, forget
+from matriarch.controller.operations import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.search import worker
 from matriarch.controller.search.status import Observed, report
+from matriarch.controller.writes import set_finalizer
 from matriarch.decide.ha import lease_codec
+from matriarch.decide.objects import has_finalizer, labels_of
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
@@ -45,8 +46,8 @@ INDEX_DELETION_TIMEOUT = 120.0  # seconds
 @reconciles("SearchIndex")
 async def reconcile_search_index(key: Key, env: Env) -> float | None:
     found = await env.kube.get("SearchIndex", key.namespace, key.name)
-    if found is None or ("deletionTimestamp" in found["metadata"] and not _has_finalizer(found)):
-        METRICS.forget_search_index(key.namespace, key.name)
+    if found is None or ("deletionTimestamp" in found["metadata"] and not has_finalizer(found, FINALIZER)):
+        forget(METRICS.search_indexes, key.namespace, key.name)
         return None
     index, observed = SearchIndex.model_validate(found), Observed()
     cluster = await env.kube.get("DatabaseCluster", key.namespace, index.spec.cluster)
@@ -55,21 +56,20 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
     try:
         if index.metadata.deletion_timestamp:
             await _delete(env, found, index, cluster)
-            METRICS.forget_search_index(key.namespace, key.name)
+            forget(METRICS.search_indexes, key.namespace, key.name)
             return None
-        await _set_finalizer(env, found, present=True)
+        await set_finalizer(env, found, FINALIZER, present=True)
         await _apply(env, index, cluster, observed)
     except (Refused, Unavailable) as error:
         if error.reason == "Unavailable":  # the API server
             raise
-        readiness = Readiness.STALLED if isinstance(error, Refused) else Readiness.WORKING
-        observed.obstacle = Verdict(readiness, error.reason, str(error))
+        observed.obstacle = Verdict.from_error(error)
     except (Forbidden, Invalid) as error:
-        observed.obstacle = Verdict(Readiness.STALLED, "ObjectRefused", str(error))
+        observed.obstacle = Verdict.stalled("ObjectRefused", str(error))
     except (asyncpg.LockNotAvailableError, asyncpg.ObjectInUseError, asyncpg.QueryCanceledError) as error:
-        observed.obstacle = Verdict(Readiness.WORKING, "DatabaseBusy", f"A statement will be retried: {error.message}.")
+        observed.obstacle = Verdict.working("DatabaseBusy", f"A statement will be retried: {error.message}.")
     except asyncpg.PostgresError as error:
-        observed.obstacle = Verdict(Readiness.WORKING, "QueryFailed", f"A statement failed: {error.message}.")
+        observed.obstacle = Verdict.working("QueryFailed", f"A statement failed: {error.message}.")
     if observed.is_blocked and not index.metadata.deletion_timestamp:
         await worker.stop(env, index)
     verdict = await report(env, found, observed)
@@ -89,7 +89,7 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
     if (restore := awaited_restore(cluster)) is not None:
         raise Unavailable(f"Waiting for Restore {restore[0]}.", reason="ClusterUnavailable")
     source = _source(index, cluster)
-    if is_replica(cluster):
+    if cluster.is_replica:
         with suppress(Unavailable):  # a demotion waits until the slot is gone
             await _remove(env, stored, source)
         message = f"{name} is a replica cluster. The table is copied when the cluster is promoted."
@@ -132,7 +132,7 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
 def _unsupported(cluster: Object) -> str:
     if cluster["spec"].get("engine") == "sqlite":
         return "it is a SQLite cluster, which has no logical replication"
-    if has_members(cluster) or PARENT_LABEL in (cluster["metadata"].get("labels") or {}):
+    if has_members(cluster) or PARENT_LABEL in labels_of(cluster):
         return "it is a multi-primary or sharded cluster, or a member of one"
     return ""
 
@@ -169,12 +169,12 @@ async def _delete(env: Env, found: Object, index: SearchIndex, stored: Object | 
         try:
             await _remove(env, stored, _source(index, cluster))
         except Unavailable as error:
-            if not is_replica(cluster) and cluster.status.system_identifier:  # it has run, so it may have a slot
+            if not cluster.is_replica and cluster.status.system_identifier:  # it has run, so it may have a slot
                 message = f"The slot can be dropped only while the cluster runs: {error}."
                 raise Unavailable(message, reason="ClusterUnavailable") from error
     if index.spec.deletion_policy == "Delete":
         await _delete_index(env, found, index)
-    await _set_finalizer(env, found, present=False)
+    await set_finalizer(env, found, FINALIZER, present=False)
 
 
 async def _remove(env: Env, cluster: Object, source: Source) -> None:
@@ -201,15 +201,3 @@ async def _delete_index(env: Env, found: Object, index: SearchIndex) -> None:
             raise Unavailable("Waiting up to two minutes for the worker to delete the index.", reason="DeletingIndex")
     message = f"No worker could delete the index {index.spec.target.index}. If it exists, delete it manually."
     await env.recorder.record(found, "IndexNotDeleted", message, kind="Warning")
-
-
-def _has_finalizer(found: Object) -> bool:
-    return FINALIZER in (found["metadata"].get("finalizers") or ())
-
-
-async def _set_finalizer(env: Env, found: Object, *, present: bool) -> None:
-    if _has_finalizer(found) != present:
-        metadata = found["metadata"]
-        others = [name for name in metadata.get("finalizers") or () if name != FINALIZER]
-        change = {"resourceVersion": metadata["resourceVersion"], "finalizers": others + [FINALIZER] * present}
-        await env.kube.patch("SearchIndex", metadata["namespace"], metadata["name"], {"metadata": change})

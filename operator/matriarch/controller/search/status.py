@@ -6,10 +6,11 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from matriarch.api.search import RECOPY, SearchIndex
-from matriarch.controller.backup.status import rfc3339
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
-from matriarch.decide.conditions import Condition, conditions, readiness_conditions
+from matriarch.controller.writes import apply_status
+from matriarch.decide.conditions import Condition, common_status, readiness_conditions
+from matriarch.decide.objects import rfc3339, status_of, without_none
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import search
@@ -36,14 +37,13 @@ class Observed:
 
 
 async def report(env: Env, found: Object, observed: Observed) -> Verdict:
-    index, previous = SearchIndex.model_validate(found), found.get("status") or {}
+    index, previous = SearchIndex.model_validate(found), status_of(found)
     now = env.now().replace(microsecond=0)
     verdict, status = _verdict(index, observed), next_status(found, observed, now)
     place = index.metadata.namespace, index.spec.cluster, index.metadata.name
     METRICS.search_indexes[place] = search_gauges(status, verdict.reason, observed.slot, now)
     if status != previous:
-        target = {key: found["metadata"][key] for key in ("name", "namespace", "uid")}
-        await env.kube.apply_status({"kind": "SearchIndex", "metadata": target, "status": status}, manager=MANAGER)
+        await apply_status(env, found, status, if_same="uid")
         before = {(each.type, each.reason) for each in index.status.conditions}
         for each in status["conditions"]:
             is_warning = each["type"] in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping")
@@ -54,7 +54,7 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
 
 def next_status(found: Object, observed: Observed, now: datetime) -> Object:
     """Return the whole status. Pure."""
-    index, previous = SearchIndex.model_validate(found), (found.get("status") or {}).get("conditions") or ()
+    index = SearchIndex.model_validate(found)
     verdict, worker, slot = _verdict(index, observed), observed.report, observed.slot
     if worker.lag_seconds is not None and verdict.reason == STREAMING:
         since = rfc3339(now - timedelta(seconds=worker.lag_seconds)) if worker.lag_seconds else None
@@ -65,10 +65,9 @@ def next_status(found: Object, observed: Observed, now: datetime) -> Object:
     progress = {"rows": worker.copied_rows} | (
         {"estimatedRows": worker.estimated_rows} if worker.estimated_rows else {}
     )
+    phase = verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else verdict.standing
     status = {
-        "observedGeneration": index.metadata.generation,
-        "phase": verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else str(verdict.standing),
-        "conditions": conditions(previous, desired, index.metadata.generation, rfc3339(now)),
+        **common_status(found, phase, desired, now),
         "slot": observed.slot_name or index.status.slot,
         "progress": None if worker.copied_rows is None else progress,
         "lagSeconds": None if observed.is_blocked or index.spec.suspend else _seconds_since(since, now),
@@ -77,7 +76,7 @@ def next_status(found: Object, observed: Observed, now: datetime) -> Object:
         "retainedWalBytes": slot and slot.retained_bytes // MIB * MIB,
         "rejectedDocuments": rejected,
     }
-    return {key: value for key, value in status.items() if value is not None}
+    return without_none(status)
 
 
 def search_gauges(status: Object, reason: str, slot: LogicalSlot | None, now: datetime) -> dict[str, float]:
@@ -99,13 +98,13 @@ def _seconds_since(time: str | None, now: datetime) -> int:
 def _verdict(index: SearchIndex, observed: Observed) -> Verdict:
     worker = observed.report
     if observed.obstacle and observed.obstacle.reason == "ClusterHibernated" and _was_ready(index):
-        return Verdict(Readiness.READY, "ClusterHibernated", f"Streaming resumes when {index.spec.cluster} wakes up.")
+        return Verdict.ready("ClusterHibernated", f"Streaming resumes when {index.spec.cluster} wakes up.")
     if observed.obstacle:
         return observed.obstacle
     if index.spec.suspend:
-        return Verdict(Readiness.READY, "Suspended", "spec.suspend has stopped the worker and dropped the slot.")
+        return Verdict.ready("Suspended", "spec.suspend has stopped the worker and dropped the slot.")
     if worker.reason == STREAMING and observed.slot is None:  # the worker has not noticed it yet
-        return Verdict(Readiness.WORKING, "Starting", "Waiting for a new slot and copy.")
+        return Verdict.working("Starting", "Waiting for a new slot and copy.")
     readiness = Readiness.READY if worker.reason == STREAMING else Readiness.WORKING
     return Verdict(Readiness.STALLED if worker.stalled else readiness, worker.reason, worker.message)
 

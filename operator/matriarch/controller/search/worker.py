@@ -15,6 +15,7 @@ from matriarch.controller.cluster.objects.drift import comparable, is_there
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.monitor_client import Monitor
 from matriarch.controller.protected_secrets import SecretGuard
+from matriarch.decide.objects import labels_of, status_of
 from matriarch.kube.client import Object
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names, search
@@ -35,7 +36,7 @@ async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: 
     host, images = names.write_host(cluster.name, namespace), env.settings.postgres_images
     config = json.dumps(to_document(Config(source, host, target.url, target.index, definition)), sort_keys=True)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster.name))
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    signer = pki.pair_in(authority)
     files = {
         "config.json": config,
         "ca.crt": pki.text(await env.kube.get("Secret", namespace, names.backup_tls(cluster.name)), "ca.crt"),
@@ -88,7 +89,7 @@ async def read_report(env: Env, index: SearchIndex) -> Report:
     name, deployment = index.metadata.name, await _deployment(env, index)
     template = deployment["spec"]["template"]["metadata"] if deployment else None
     for pod in await env.kube.list("Pod", index.metadata.namespace, {search.SEARCH_OF: name}):
-        metadata, address = pod["metadata"], (pod.get("status") or {}).get("podIP")
+        metadata, address = pod["metadata"], status_of(pod).get("podIP")
         if (
             address
             and "deletionTimestamp" not in metadata
@@ -131,7 +132,7 @@ async def _check_secrets(env: Env, namespace: str, target: SearchTarget) -> None
 
 
 def _is_own(found: Object, index: SearchIndex) -> bool:
-    return bool((found["metadata"].get("labels") or {}).get(search.SEARCH_OF) == index.metadata.name)
+    return bool(labels_of(found).get(search.SEARCH_OF) == index.metadata.name)
 
 
 async def _deployment(env: Env, index: SearchIndex) -> Object | None:

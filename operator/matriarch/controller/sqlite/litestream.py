@@ -14,7 +14,7 @@ from matriarch.controller.env import Env
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.sqlite.litestream import ShippingFacts, ShippingState
 from matriarch.decide.sqlite.report import Report
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.litestream import DEFAULT_RECOVERY_WINDOW_DAYS, ShippingSpec
 from matriarch.kube.client import Object
 from matriarch.resources import sqlite
@@ -56,7 +56,7 @@ async def gather_shipping(
     unmet = [need for need in needs if claim is None or need.kind != claim["kind"]]
     obstacle = check_dependencies(unmet)
     if awaits_restore:  # Litestream would add its tables to the file that the Restore expects to be empty
-        obstacle = Verdict(Readiness.WORKING, "Restoring", "Shipping starts when the Restore has finished.")
+        obstacle = Verdict.working("Restoring", "Shipping starts when the Restore has finished.")
     spec = ShippingSpec(
         database=sqlite.DATABASE_PATH,
         store=store.spec(place),

@@ -13,6 +13,7 @@ from matriarch.controller.operations import admission
 from matriarch.controller.sqlite.gather import SqliteView, gather
 from matriarch.controller.sqlite.restore import node_of_source
 from matriarch.controller.sqlite.status import report
+from matriarch.controller.writes import write_refused
 from matriarch.decide.cluster import hibernation, storage_class
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.operations.holder import HIBERNATION, Operation, find_holder
@@ -51,9 +52,7 @@ async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
             if view.facts.awaits_volume and not plan.delete_pod:
                 verdict = storage_class.diagnose(view.facts.claim, view.facts.pod, env.now()) or verdict
     except (Forbidden, Invalid, WebhookUnavailable) as error:
-        reason = "Forbidden" if isinstance(error, Forbidden) else "ObjectRefused"
-        message = f"{error}. The operator will retry; fix the cause if the error persists."
-        await report(view, Verdict(Readiness.WORKING, reason, message), env)
+        await report(view, write_refused(error), env)
         return interval
     await report(view, verdict, env)
     working = verdict.standing is Readiness.WORKING or (view.shipping is not None and view.shipping.facts.is_starting)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from matriarch.api.restore import Restore
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.source_members import node_of
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.controller.restore.source import RestoreSourceState, source_of
+from matriarch.decide.objects import has_ended
 from matriarch.decide.restore.facts import SqliteRestoreFacts, Step
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
-from matriarch.kube.errors import NotFound
 from matriarch.resources import sqlite
 from matriarch.resources.jobs.job import VOLUME_KEPT
 
@@ -67,9 +66,8 @@ async def pods_using_volume(env: Env, namespace: str, cluster: str) -> tuple[str
         mounts = any(
             v.get("persistentVolumeClaim", {}).get("claimName") == claim for v in pod["spec"].get("volumes", ())
         )
-        finished = (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
         name = pod["metadata"]["name"]
-        return {"metadata": {"name": name}} if mounts and not finished and name != claim else None
+        return {"metadata": {"name": name}} if mounts and not has_ended(pod) and name != claim else None
 
     return tuple(sorted(pod["metadata"]["name"] for pod in await env.kube.list("Pod", namespace, keep=name_if_user)))
 
@@ -84,8 +82,6 @@ async def node_of_source(env: Env, restore: Object) -> str | None:
 
 async def release_volume(env: Env, job: Object) -> None:
     """Give a restore Job a TTL once its outcome is in the status. Even a finished Pod keeps a PVC from deletion."""
-    metadata, spec = job["metadata"], job["spec"]
+    spec = job["spec"]
     if sqlite.VOLUME_LABEL in spec["template"]["metadata"]["labels"] and "ttlSecondsAfterFinished" not in spec:
-        ttl = {"spec": {"ttlSecondsAfterFinished": VOLUME_KEPT}}
-        with suppress(NotFound):
-            await env.kube.patch("Job", metadata["namespace"], metadata["name"], ttl)
+        await expire_soon(env, job, VOLUME_KEPT)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from matriarch.controller.backup.context import OF_CLUSTER
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.backup.store import address
-from matriarch.controller.cluster.status import own_fields, phase, without_none, write
+from matriarch.controller.cluster.status import own_fields, phase, write
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.gather import SqliteView
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import conditions
+from matriarch.decide.conditions import common_status
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.sqlite.cluster import cluster_conditions, is_pod_ready
 from matriarch.decide.sqlite.litestream import shipping_condition
 from matriarch.decide.verdict import Verdict
@@ -22,7 +22,7 @@ from matriarch.resources import names, sqlite
 async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
     """Write the status if it changed."""
     b, now = view.blueprint, env.now()
-    before, wanted = own_fields(view.resource.get("status") or {}), _status(view, verdict, now)
+    before, wanted = own_fields(status_of(view.resource)), _status(view, verdict, now)
     reported = parse_time(before.get("reportedAt"))
     fresh = reported is not None and now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
     changed = _without_sizes(before) != _without_sizes(wanted)
@@ -42,7 +42,6 @@ def _without_sizes(status: Object) -> Object:
 
 def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
     b, facts, ready = view.blueprint, view.facts, is_pod_ready(view.facts)
-    generation, previous = b.cluster.metadata.generation, (view.resource.get("status") or {}).get("conditions") or ()
     shipping = shipping_condition(view.shipping.facts if view.shipping is not None else None, now)
     wanted = [*cluster_conditions(facts, verdict), *([] if facts.hibernates else [shipping])]
     instance = {
@@ -54,9 +53,7 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
         "address": (facts.pod.ip if facts.pod is not None else "") or None,
     }
     status = {
-        "observedGeneration": generation,
-        "phase": phase(verdict),
-        "conditions": conditions(previous, wanted, generation, rfc3339(now)),
+        **common_status(view.resource, phase(verdict), wanted, now),
         "instances": int(facts.pod is not None),
         "readyInstances": int(ready),
         "primary": facts.instance if ready else None,
@@ -90,7 +87,7 @@ def _file(view: SqliteView) -> Object:
                 "location": address(shipping.place),
                 "encrypted": False,
                 "recoveryWindowDays": shipping.recovery_window_days,
-                "shippedUntil": rfc3339(until) if until is not None else None,
+                "shippedUntil": rfc3339(until),
             }
         )
     return without_none(found)

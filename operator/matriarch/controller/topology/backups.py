@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from matriarch.controller.backup.context import (
@@ -18,23 +19,25 @@ from matriarch.controller.backup.context import (
     is_finished,
     is_pinned,
 )
-from matriarch.controller.backup.job import MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.controller.backup.queue import holder_of
-from matriarch.controller.backup.status import one_shot_conditions, parse_time, rfc3339
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.backup.status import one_shot_status
+from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.operations import admission
 from matriarch.controller.topology import restore_point
+from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.plan import queue_verdict
 from matriarch.decide.backup.schedule import run_name
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import condition_of, labels_of, owner_references, parse_time, rfc3339, status_of
 from matriarch.decide.topology.backup import PHYSICAL_ONLY, Part, combine, spec_to_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.repository.names import BackupName, new_id
 from matriarch.resources import names
+from matriarch.resources.backup import MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
 from matriarch.resources.members import members
 
 POLL = 3.0  # seconds; the members' Backups are not watched
@@ -52,7 +55,7 @@ async def reconcile_backups(context: BackupContext, env: Env) -> float | None:
 
 
 async def _advance(backup: Object, context: BackupContext, env: Env) -> None:
-    status = dict(backup.get("status") or {})
+    status = dict(status_of(backup))
     async with admission(env, context.namespace, context.name, needed="backupName" not in status) as operations:
         verdict = run_once.detect_recreation(backup) or _refusal(backup, context)
         if verdict is None and (holder := holder_of(backup, context, operations)) is not None:
@@ -67,8 +70,8 @@ def part_of(found: Object | None, name: str) -> Part:
     """Describe a member's Backup or Restore."""
     if found is None:
         return Part(name, Phase.FAILED, "it was deleted.")
-    status = found.get("status") or {}
-    message = next((c["message"] for c in status.get("conditions") or () if c["type"] == "Ready"), "")
+    status = status_of(found)
+    message = condition_of(found, "Ready").get("message", "")
     return Part(name, Phase.FAILED if backup_defect(found) else Phase(status.get("phase") or Phase.PENDING), message)
 
 
@@ -78,11 +81,6 @@ def child_name(parent: str, member: str) -> str:
     return f"{stem}-{member}"
 
 
-def owner_reference(owner: Object) -> list[Object]:
-    fields = {key: owner["metadata"][key] for key in ("name", "uid")}
-    return [{"apiVersion": "matriarch.dev/v1alpha1", "kind": owner["kind"], **fields}]
-
-
 def _is_sharded(context: BackupContext) -> bool:
     return any(member["role"] == "coordinator" for member in members(context.cluster_object or {}))
 
@@ -90,17 +88,17 @@ def _is_sharded(context: BackupContext) -> bool:
 def _refusal(backup: Object, context: BackupContext) -> Verdict | None:
     spec = backup["spec"]
     if spec.get("method") == "logical" or "format" in spec:
-        return Verdict(Readiness.STALLED, "UnsupportedByMode", PHYSICAL_ONLY)
+        return Verdict.stalled("UnsupportedByMode", PHYSICAL_ONLY)
     place = cluster_store_location(context, spec.get("store"))
     if place is None:
         message = f"DatabaseCluster {context.name} has no such store: set its spec.backup.stores, then try again."
-        return Verdict(Readiness.STALLED, "UnknownStore" if "store" in spec else "NoStore", message)
+        return Verdict.stalled("UnknownStore" if "store" in spec else "NoStore", message)
     if _is_sharded(context) and restore_point.archive_store(context) != place.store.name:
         message = (
             "A sharded cluster is restored to a common point in its members' WAL. Back it up to the object store "
             "of its WAL archive, and leave spec.backup.walArchive enabled."
         )
-        return Verdict(Readiness.STALLED, "UnsupportedByMode", message)
+        return Verdict.stalled("UnsupportedByMode", message)
     return None
 
 
@@ -119,7 +117,7 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
         await create_if_absent(env, manifest)
         listed[member["name"]] = manifest["metadata"]["name"]
     if not listed:
-        return Verdict(Readiness.WORKING, "ClusterNotReady", f"Waiting for DatabaseCluster {context.name}.")
+        return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {context.name}.")
     if "backupName" not in status:
         name = BackupName(context.now, new_id())
         status |= {"id": name.id, "backupName": str(name), "startedAt": rfc3339(context.now)}
@@ -142,21 +140,14 @@ def _member_backup(backup: Object, member: Mapping[str, Any]) -> Object:
     """A scheduled one has the name that the member's own schedule gives it, so that it is taken only once."""
     own = backup["metadata"]
     annotations = {k: v for k, v in (own.get("annotations") or {}).items() if k in (MIGRATION, SCHEDULED_FOR)}
-    metadata = {
-        "name": child_name(own["name"], member["name"]),
-        "namespace": own["namespace"],
-        "labels": {names.BACKUP_OF_LABEL: member["cluster"]},
-        "annotations": annotations,
-    }
-    schedule, scheduled = (own.get("labels") or {}).get(SCHEDULE_LABEL), parse_time(annotations.get(SCHEDULED_FOR))
-    if schedule:
-        metadata["labels"][SCHEDULE_LABEL] = f"{schedule}-{member['name']}"
-    if schedule and scheduled:
-        metadata["name"] = run_name(f"{schedule}-{member['name']}", scheduled)
-    else:
-        metadata["ownerReferences"] = owner_reference(backup)
     spec = {**backup["spec"], "cluster": member["cluster"], "method": "physical"}
-    return {"kind": "Backup", "metadata": metadata, "spec": spec}
+    schedule = f"{parent}-{member['name']}" if (parent := labels_of(backup).get(SCHEDULE_LABEL)) else None
+    scheduled = parse_time(annotations.get(SCHEDULED_FOR))
+    if schedule and scheduled:
+        return backup_resource(own["namespace"], run_name(schedule, scheduled), spec, annotations, schedule)
+    part = backup_resource(own["namespace"], child_name(own["name"], member["name"]), spec, annotations, schedule)
+    part["metadata"]["ownerReferences"] = owner_references(backup, controller=False)
+    return part
 
 
 def _totals(statuses: list[Object]) -> Object:
@@ -166,29 +157,20 @@ def _totals(statuses: list[Object]) -> Object:
 
 
 async def _record(backup: Object, status: Object, verdict: Verdict | None, env: Env) -> None:
-    metadata, previous, now = backup["metadata"], backup.get("status") or {}, rfc3339(env.now())
     phase = Phase.RUNNING if "backupName" in status else Phase.PENDING
     if verdict is None:
         taken = ", ".join(entry["backup"] for entry in status["members"])
-        phase, verdict = Phase.COMPLETE, Verdict(Readiness.READY, "Complete", f"The members' Backups are {taken}.")
+        phase, verdict = Phase.COMPLETE, Verdict.ready("Complete", f"The members' Backups are {taken}.")
     elif verdict.standing is Readiness.STALLED:
-        phase, status["error"] = Phase.FAILED, {"reason": verdict.reason, "message": verdict.message}
-    if finished := phase in (Phase.COMPLETE, Phase.FAILED):
-        status["finishedAt"] = now
-    status |= {
-        "observedGeneration": metadata["generation"],
-        "phase": str(phase),
-        "conditions": one_shot_conditions(previous, phase, verdict, metadata["generation"], now),
-    }
-    if status != previous:
-        target = {key: metadata[key] for key in ("name", "namespace")}
-        await env.kube.apply_status({"kind": "Backup", "metadata": target, "status": status}, manager=MANAGER)
-    if finished:
-        good = phase is Phase.COMPLETE
-        reason = "BackupComplete" if good else verdict.reason
-        await env.recorder.record(backup, reason, verdict.message, kind="Normal" if good else "Warning")
-        if schedule := (metadata.get("labels") or {}).get(SCHEDULE_LABEL):
-            env.enqueue("BackupSchedule", metadata["namespace"], schedule)
+        phase = Phase.FAILED
+    status |= one_shot_status(backup, phase, verdict, env.now())
+    if status != status_of(backup):
+        await apply_status(env, backup, status)
+    if phase.over:
+        event = replace(verdict, reason="BackupComplete") if phase is Phase.COMPLETE else verdict
+        await record_verdict(env, backup, event)
+        if schedule := labels_of(backup).get(SCHEDULE_LABEL):
+            env.enqueue("BackupSchedule", backup["metadata"]["namespace"], schedule)
 
 
 async def _delete_orphaned_parts(context: BackupContext, env: Env) -> None:
@@ -213,9 +195,9 @@ async def _pin_members_backups(context: BackupContext, env: Env) -> None:
     Each member applies retention by itself. While one member's backups fail, the others would otherwise delete their
     parts of the last backup that can be restored.
     """
-    complete = [b for b in context.backups if (b.get("status") or {}).get("phase") == Phase.COMPLETE]
+    complete = [b for b in context.backups if status_of(b).get("phase") == Phase.COMPLETE]
     kept = [*complete[-1:], *context.open, *(b for b in complete if is_pinned(b) or b["status"]["id"] in context.read)]
-    needed = {entry["backup"] for backup in kept for entry in (backup.get("status") or {}).get("members") or ()}
+    needed = {entry["backup"] for backup in kept for entry in status_of(backup).get("members") or ()}
     pinned = {
         b["metadata"]["name"] for b in await env.kube.list("Backup", context.namespace, {PINNED_FOR: context.name})
     }

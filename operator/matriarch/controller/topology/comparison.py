@@ -14,8 +14,6 @@ from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel, to_snake
 
 from matriarch.controller.backup import context as backup_context
-from matriarch.controller.backup.status import parse_time, rfc3339
-from matriarch.controller.cluster.status import without_none
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
@@ -24,9 +22,10 @@ from matriarch.controller.schedule import cron
 from matriarch.controller.topology.access import describe
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
+from matriarch.controller.writes import report_part
 from matriarch.decide.backup.outcome import backup_outcome
-from matriarch.decide.conditions import conditions
 from matriarch.decide.cron import NEVER, CronFacts, plan_cron
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.topology.comparison import CONDITION, consistency
 from matriarch.decide.topology.comparison_run import (
     ComparisonAction,
@@ -53,7 +52,7 @@ _RUN = TypeAdapter(ComparisonState)
 async def reconcile_comparison(view: TopologyView, journal: StoredJournal, env: Env) -> None:
     if view.mode != "multi-primary" or "engine" not in journal.state:
         return
-    before = view.resource.get("status") or {}
+    before = status_of(view.resource)
     status: Object = copy.deepcopy(before.get("comparison") or {})
     requests = await _read_requests(view, status.get("run") or {}, env)
     due, refusal = _scheduled(view, status)
@@ -105,7 +104,7 @@ def _scheduled(view: TopologyView, status: Object) -> tuple[str | None, str | No
         last_run=parse_time(status.get("lastScheduledAt")),
     )
     due = plan_cron(facts).due
-    return rfc3339(due) if due else None, refusal
+    return rfc3339(due), refusal
 
 
 async def _advance(
@@ -175,16 +174,10 @@ def _job_name(view: TopologyView, run: ComparisonState) -> str:
 
 
 async def _report(view: TopologyView, status: Object, refusal: str | None, env: Env) -> None:
-    resource, before = view.resource, view.resource.get("status") or {}
-    previous = [c for c in before.get("conditions") or () if c["type"] == CONDITION]
+    resource, before = view.resource, status_of(view.resource)
     wanted = consistency(view.blueprint.name, status, refusal)
-    generation = resource["metadata"]["generation"]
-    current = conditions(previous, filter(None, [wanted]), generation, rfc3339(view.now))
-    if (status, current) == (before.get("comparison") or {}, previous):
+    if not await report_part(env, resource, MANAGER, [CONDITION], filter(None, [wanted]), comparison=status):
         return
-    metadata = {key: resource["metadata"][key] for key in ("name", "namespace", "uid")}
-    fields = {"comparison": status, "conditions": current}
-    await env.kube.apply_status({"kind": resource["kind"], "metadata": metadata, "status": fields}, manager=MANAGER)
     run = status.get("run") or {}
     if "finishedAt" in run and run != (before.get("comparison") or {}).get("run"):
         is_good = run["phase"] == "Complete" and wanted is not None and wanted.status == "True"

@@ -10,8 +10,8 @@ import json
 from typing import Any
 
 from matriarch.common.errors import Corrupt
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.env import Env
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.topology.members import in_order
 from matriarch.kube.client import Object
 from matriarch.kube.kinds import KINDS

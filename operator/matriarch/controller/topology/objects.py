@@ -48,7 +48,7 @@ async def write_credentials(view: TopologyView, env: Env) -> None:
     """Write the parent's CA, and both credentials Secrets. As in any cluster, the CA Secret has copies of both."""
     b = view.blueprint
     authority = view.existing.get(Ref("Secret", names.authority(b.name)))
-    pair = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    pair = pki.pair_in(authority)
     pair = pair if pair.key else pki.create_ca(b.name, b.namespace, view.now)
     logins = {
         "app": (names.app_secret(b.name), b.defaults.owner, b.defaults.database),
@@ -120,9 +120,9 @@ async def delete_member(view: TopologyView, name: str, env: Env) -> None:
 async def _write_certificate(view: TopologyView, member: str, env: Env) -> None:
     b = view.blueprint
     name, authority = topology.server_tls(b.name, member), view.existing[Ref("Secret", names.authority(b.name))]
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    signer = pki.pair_in(authority)
     found = view.existing.get(Ref("Secret", name))
-    pair = pki.Pair(pki.text(found, "tls.crt"), pki.text(found, "tls.key"))
+    pair = pki.pair_in(found)
     issued = pki.describe(pair.certificate)
     is_due = issued is None or view.now - issued.not_before > RENEW_AFTER
     lacks_home = issued is not None and view.has_home_service and home_service(b.name) not in issued.hosts

@@ -26,6 +26,7 @@ from matriarch.controller.topology.recovery.lost_members import LostMembers, fin
 from matriarch.controller.topology.restored_members import members_being_restored
 from matriarch.controller.topology.status import report
 from matriarch.controller.topology.view import TopologyView, check_spec, read_view
+from matriarch.controller.writes import write_refused
 from matriarch.decide.topology.members import COORDINATOR, member_parameters, next_states, role_of, serves_clients
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.topology_spec import EngineName
@@ -63,12 +64,10 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         if await _record_states(view, journal, outcome, env):
             await _write_members(view, journal, env)
     except (Refused, Corrupt) as error:
-        await refuse(resource, Verdict(Readiness.STALLED, error.reason, str(error)), env)
+        await refuse(resource, Verdict.stalled(error.reason, str(error)), env)
         return WHILE_REFUSED
     except (Forbidden, Invalid, WebhookUnavailable) as error:
-        reason = "Forbidden" if isinstance(error, Forbidden) else "ObjectRefused"
-        message = f"{error}. The operator will retry; fix the cause if the error persists."
-        await refuse(resource, Verdict(Readiness.WORKING, reason, message), env)
+        await refuse(resource, write_refused(error), env)
         return WHILE_REFUSED
     await reconcile_comparison(view, journal, env)
     verdict = await report(view, journal, outcome, env)

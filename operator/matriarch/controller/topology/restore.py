@@ -7,13 +7,14 @@ sources, and restores a single shard.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from matriarch.api.cluster.topology import has_members
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
 from matriarch.controller.backup.context import OF_CLUSTER, creation_time
-from matriarch.controller.backup.job import SCHEDULE_LABEL
-from matriarch.controller.backup.status import one_shot_conditions, rfc3339
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.backup.status import one_shot_status
+from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
 from matriarch.controller.restore.new_cluster import RESTORED_BY, RESTORED_FROM, apply_overrides, spec_from_backup
@@ -22,13 +23,16 @@ from matriarch.controller.topology.backups import part_of
 from matriarch.controller.topology.recovery import shard_restore
 from matriarch.controller.topology.recovery.sources import Sources, choose_sources
 from matriarch.controller.topology.restored_members import EMPTY_SHARDS
+from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import condition_of, rfc3339, status_of
 from matriarch.decide.restore.facts import Step
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import topology
+from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import PARENT_LABEL
 
 POLL = 2.0  # seconds
@@ -52,14 +56,12 @@ async def concerns_members(restore: Restore, env: Env) -> bool:
 
 
 async def reconcile_restore(found: Object, restore: Restore, env: Env) -> float | None:
-    status = {key: value for key, value in (found.get("status") or {}).items() if key != "steps"}
+    status = {key: value for key, value in status_of(found).items() if key != "steps"}
     try:
         verdict = run_once.detect_recreation(found) or await _advance(found, restore, status, env)
-    except (Refused, *REFUSALS) as error:
-        verdict = Verdict(Readiness.STALLED, getattr(error, "reason", "") or "Refused", str(error))
-    phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
-    await record_status(found, status, phase, verdict, env)
-    return POLL if phase is Phase.RUNNING else None
+    except REFUSALS as error:
+        verdict = Verdict.stalled(getattr(error, "reason", "") or "Refused", str(error))
+    return await record_status(found, status, verdict, env)
 
 
 async def _source(restore: Restore, env: Env) -> Object | None:
@@ -103,21 +105,21 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
     status["targetUid"] = target["metadata"]["uid"]
     children = await env.kube.list("Restore", namespace, {PARENT_LABEL: name})
     own = [c for c in children if c["metadata"]["ownerReferences"][0]["uid"] == restore.metadata.uid]
-    ready: Object = next((c for c in target.get("status", {}).get("conditions", ()) if c["type"] == "Ready"), {})
+    ready = condition_of(target, "Ready")
     if verdict := combine("Restore", [part_of(child, child["metadata"]["name"]) for child in own]):
         return verdict
     if ready.get("reason") == "RestoreFailed":
         raise Refused(ready["message"], reason="MemberFailed")
     status["step"] = CONNECT
     if ready.get("status") != "True":
-        return Verdict(Readiness.WORKING, "ClusterNotReady", f"DatabaseCluster {name}: {ready.get('message', '')}")
+        return Verdict.working("ClusterNotReady", f"DatabaseCluster {name}: {ready.get('message', '')}")
     status["rtoSeconds"] = round((env.now() - creation_time(found)).total_seconds())
     if point := status.get("restorePoint"):
         data = f"It has the writes up to the restore point of {point['createdAt']}."
     else:
         status |= {key: c["status"][key] for c in own for key in ("rpoSeconds", "recovered") if key in c["status"]}
         data = "It has the data of one writer, without the changes that had yet to reach it."
-    return Verdict(Readiness.READY, "Complete", f"DatabaseCluster {name} is restored and ready. {data}")
+    return Verdict.ready("Complete", f"DatabaseCluster {name} is restored and ready. {data}")
 
 
 async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
@@ -173,22 +175,14 @@ def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
     return {"kind": "DatabaseCluster", "metadata": {**metadata, "annotations": annotations}, "spec": spec}
 
 
-async def record_status(found: Object, status: Object, phase: Phase, verdict: Verdict, env: Env) -> None:
-    metadata, previous, now = found["metadata"], found.get("status") or {}, rfc3339(env.now())
-    status.setdefault("startedAt", now)
-    status |= {
-        "observedGeneration": metadata["generation"],
-        "phase": str(phase),
-        "conditions": one_shot_conditions(previous, phase, verdict, metadata["generation"], now),
-    }
-    if phase is Phase.FAILED:
-        status["error"] = {"reason": verdict.reason, "message": verdict.message}
-    if phase is not Phase.RUNNING:
-        status["finishedAt"] = now
-        good = phase is Phase.COMPLETE
-        reason = "RestoreComplete" if good else verdict.reason
-        await env.recorder.record(found, reason, verdict.message, kind="Normal" if good else "Warning")
-    if status != previous:
-        target = {key: metadata[key] for key in ("name", "namespace", "resourceVersion")}
-        await env.kube.apply_status({"kind": "Restore", "metadata": target, "status": status}, manager=MANAGER)
-        env.enqueue(OF_CLUSTER, metadata["namespace"], found["spec"]["target"]["cluster"])
+async def record_status(found: Object, status: Object, verdict: Verdict, env: Env) -> float | None:
+    """Write the status and the final Event, and return the seconds until the next reconcile."""
+    phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
+    status = {"startedAt": rfc3339(env.now()), **status, **one_shot_status(found, phase, verdict, env.now())}
+    if phase.over:
+        event = replace(verdict, reason="RestoreComplete") if phase is Phase.COMPLETE else verdict
+        await record_verdict(env, found, event)
+    if status != status_of(found):
+        await apply_status(env, found, status, if_same="resourceVersion")
+        env.enqueue(OF_CLUSTER, found["metadata"]["namespace"], found["spec"]["target"]["cluster"])
+    return None if phase.over else POLL

@@ -10,14 +10,15 @@ from matriarch.api.backup.spec import RestorePoint
 from matriarch.api.cluster.defaults import wal_archive
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.backup.context import BackupContext, creation_time
-from matriarch.controller.backup.status import parse_time
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
 from matriarch.controller.topology.recovery import points
+from matriarch.controller.writes import apply_status
+from matriarch.decide.objects import parse_time
 from matriarch.decide.topology.backup import restore_point_name
 from matriarch.decide.topology.members import COORDINATOR
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources.members import members as listed_members
 from matriarch.topology.engine import Members, Operation
@@ -45,11 +46,11 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
                 verdict = await _create(backup, status, members, context.cluster_object, env)
     except (Unavailable, asyncpg.PostgresError) as error:
         cause = getattr(error, "message", None) or str(error)
-        verdict = Verdict(Readiness.WORKING, "RestorePointPending", f"Cannot confirm the restore point yet: {cause}.")
+        verdict = Verdict.working("RestorePointPending", f"Cannot confirm the restore point yet: {cause}.")
     created = parse_time(status.get("restorePoint", {}).get("createdAt"))
     deadline = created + ARCHIVED_WITHIN if created else creation_time(backup) + READY_WITHIN
     if verdict is not None and (context.now > deadline or status.get("attempt", 0) >= MAX_ATTEMPTS):
-        return Verdict(Readiness.STALLED, "RestorePointFailed", f"The Backup gave up. {verdict.message}")
+        return Verdict.stalled("RestorePointFailed", f"The Backup gave up. {verdict.message}")
     return verdict
 
 
@@ -62,8 +63,7 @@ async def _create(backup: Object, status: Object, members: Members, cluster: Obj
         return _pending("Waiting until all members have a primary, and no other operation runs.")
     # Recorded first: recovery stops at the first point of a name, so an interrupted attempt must not be repeated.
     status["attempt"] = status.get("attempt", 0) + 1
-    target = {key: metadata[key] for key in ("name", "namespace")}
-    await env.kube.apply_status({"kind": "Backup", "metadata": target, "status": status}, manager=MANAGER)
+    await apply_status(env, backup, status)
     name = restore_point_name(metadata["name"], status["attempt"])
     point = await points.create(cluster, points.only(members, expected), name, operation, env)
     status["restorePoint"] = point.model_dump(by_alias=True)
@@ -80,7 +80,7 @@ async def _confirm(status: Object, members: Members, cluster: Object, env: Env) 
         del status["restorePoint"]
         return _pending(str(error))
     except Refused as error:
-        return Verdict(Readiness.STALLED, error.reason, f"{error} Then create a new Backup.")
+        return Verdict.stalled(error.reason, f"{error} Then create a new Backup.")
     try:
         if point.positions:  # release 0.3 did not note them
             await points.record(cluster, point, env)
@@ -92,4 +92,4 @@ async def _confirm(status: Object, members: Members, cluster: Object, env: Env) 
 
 
 def _pending(message: str) -> Verdict:
-    return Verdict(Readiness.WORKING, "RestorePointPending", message)
+    return Verdict.working("RestorePointPending", message)

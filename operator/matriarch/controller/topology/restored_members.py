@@ -8,6 +8,7 @@ from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import is_owned_by
 from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL
 
@@ -28,7 +29,7 @@ async def members_being_restored(view: TopologyView, journal: StoredJournal, env
     restores = {
         restore["spec"]["target"]["cluster"].removeprefix(f"{b.name}-"): restore
         for restore in found
-        if any(owner["uid"] == uid for owner in restore["metadata"].get("ownerReferences") or ())
+        if is_owned_by(restore, uid)
     }
     phases = {restore.get("status", {}).get("phase") for restore in restores.values()}
     needed = view.wanted if view.mode == "sharded" else view.wanted[:1]

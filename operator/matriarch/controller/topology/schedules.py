@@ -12,15 +12,15 @@ from matriarch.api.backup.drill import ANNOTATION
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.common.errors import Refused
 from matriarch.controller.backup.context import BackupContext, is_pinned
-from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.schedule.drill_status import kept_records
-from matriarch.controller.topology.backups import owner_reference
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, labels_of, status_of
 from matriarch.decide.topology.backup import PHYSICAL_ONLY
 from matriarch.decide.topology.schedule import drill_record, drill_state, retention_state
 from matriarch.kube.client import Object
+from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import members
 
 SCHEDULE_OF = "matriarch.dev/parent-schedule"
@@ -40,11 +40,11 @@ def refusal(schedule: BackupSchedule) -> str:
 async def write_copies(schedule: Object, cluster: Object | None, env: Env) -> None:
     """Create, update and delete the copies. Raises Refused if another schedule has the name of one."""
     name, namespace = schedule["metadata"]["name"], schedule["metadata"]["namespace"]
-    request = (schedule["metadata"].get("annotations") or {}).get(ANNOTATION) or None
+    request = annotations_of(schedule).get(ANNOTATION) or None
     existing = {
         found["metadata"]["name"]: found
         for found in await env.kube.list("BackupSchedule", namespace, {SCHEDULE_OF: name})
-        if found["metadata"].get("ownerReferences") == owner_reference(schedule)
+        if is_owned_by(found, schedule["metadata"]["uid"])
     }
     for member in members(cluster or {}):
         copy, spec = (
@@ -54,13 +54,12 @@ async def write_copies(schedule: Object, cluster: Object | None, env: Env) -> No
         found = existing.pop(copy, None)
         if found is None and await env.kube.get("BackupSchedule", namespace, copy) is not None:
             raise Refused(f"This schedule needs the name {copy} for a member: rename one of the two schedules.")
-        notes = (found or {}).get("metadata", {}).get("annotations") or {}
+        notes = annotations_of(found)
         if found is None or found["spec"] != spec or notes.get(PARENT_REQUEST) != request:
-            metadata = {"name": copy, "namespace": namespace, "labels": {SCHEDULE_OF: name}}
+            metadata = child_metadata(schedule, copy, {SCHEDULE_OF: name}, controller=False)
             if request:  # a new member has no backup yet, so an earlier request is not for it
                 is_new = found is not None and (notes.get(PARENT_REQUEST) != request or ANNOTATION in notes)
                 metadata["annotations"] = {PARENT_REQUEST: request} | ({ANNOTATION: request} if is_new else {})
-            metadata["ownerReferences"] = owner_reference(schedule)
             await env.kube.apply({"kind": "BackupSchedule", "metadata": metadata, "spec": spec}, manager=MANAGER)
     for copy, found in existing.items():
         await env.kube.delete("BackupSchedule", namespace, copy, uid=found["metadata"]["uid"])
@@ -78,7 +77,7 @@ async def read_copies(schedule: Object, context: BackupContext, env: Env) -> Mem
     """Combine the results of the members that hold data."""
     holders = {m["cluster"] for m in members(context.cluster_object or {}) if m["state"] != "Joining"}
     found = await env.kube.list("BackupSchedule", context.namespace, {SCHEDULE_OF: schedule["metadata"]["name"]})
-    copies = {c["metadata"]["name"]: c.get("status") or {} for c in found if c["spec"]["cluster"] in holders}
+    copies = {c["metadata"]["name"]: status_of(c) for c in found if c["spec"]["cluster"] in holders}
     records = list(schedule.get("status", {}).get("drills") or ())
     if (record := drill_record(copies)) is not None and records[:1] != [record]:
         records = kept_records([record, *records])
@@ -97,7 +96,7 @@ async def read_copies(schedule: Object, context: BackupContext, env: Env) -> Mem
 
 async def expired_backups(schedule: str, context: BackupContext, env: Env) -> list[str]:
     """Return the parent's Backups of which the members' retention has deleted a part. The newest one stays."""
-    own = [b for b in context.backups if (b["metadata"].get("labels") or {}).get(SCHEDULE_LABEL) == schedule]
+    own = [b for b in context.backups if labels_of(b).get(SCHEDULE_LABEL) == schedule]
     older = [b for b in [*filter(is_good_backup, own)][:-1] if not is_pinned(b)]
     if not older:
         return []

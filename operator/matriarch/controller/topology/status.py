@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from matriarch.controller.backup.status import parse_time, rfc3339
-from matriarch.controller.cluster.status import own_fields, phase, without_none, write
+from matriarch.controller.cluster.status import own_fields, phase, write
 from matriarch.controller.env import Env
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
-from matriarch.decide.conditions import conditions
+from matriarch.decide.conditions import common_status
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.topology.members import role_of, serves_clients
 from matriarch.decide.topology.readiness import MemberFacts, TopologyFacts, topology_conditions
 from matriarch.decide.verdict import Readiness, Verdict
@@ -23,7 +23,7 @@ _VOLATILE = frozenset({"reportedAt", "lsn", "lagBytes", "lagSeconds", "lagMillis
 
 async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, env: Env) -> Verdict:
     """Write the status if it changed, and return the verdict."""
-    b, before = view.blueprint, own_fields(view.resource.get("status") or {})
+    b, before = view.blueprint, own_fields(status_of(view.resource))
     facts = TopologyFacts(
         members=tuple(_member_facts(view, name, state) for name, state in journal.members.items()),
         problems=tuple(
@@ -36,11 +36,8 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
         hibernate=bool(b.cluster.spec.hibernate),
     )
     verdict, wanted = topology_conditions(facts)
-    generation, now = b.cluster.metadata.generation, rfc3339(view.now)
     status = {
-        "observedGeneration": generation,
-        "phase": phase(verdict),
-        "conditions": conditions(before.get("conditions") or (), wanted, generation, now),
+        **common_status(view.resource, phase(verdict), wanted, view.now),
         **_from_members(view, facts.members),
         "endpoints": {
             "write": names.write_host(b.name, b.namespace),
@@ -49,7 +46,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
             "secret": names.app_secret(b.name),
         },
         "topology": _topology(view, journal, outcome, facts.members),
-        "reportedAt": now,
+        "reportedAt": rfc3339(view.now),
     }
     reported = parse_time(before.get("reportedAt"))
     fresh = reported is not None and view.now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
@@ -63,7 +60,7 @@ def _member_facts(view: TopologyView, name: str, state: str) -> MemberFacts:
     """A lost shard's own advice is that for an ordinary cluster. `recovery/lost_members.py` reports it instead."""
     facts = view.member_facts(name, state)
     if view.mode == "sharded" and state != "Joining" and facts.verdict.reason == "DataMissing":
-        return replace(facts, verdict=Verdict(Readiness.WORKING, "DataMissing", "Its volumes are gone."))
+        return replace(facts, verdict=Verdict.working("DataMissing", "Its volumes are gone."))
     return facts
 
 

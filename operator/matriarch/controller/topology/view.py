@@ -82,9 +82,9 @@ class TopologyView:
         conditions = {c["type"]: c for c in status.get("conditions") or ()}
         true = {kind for kind, condition in conditions.items() if condition["status"] == "True"}
         if found is None or "Ready" not in conditions:
-            verdict = Verdict(Readiness.WORKING, "Creating", "It is being created.")
+            verdict = Verdict.working("Creating", "It is being created.")
         elif status["observedGeneration"] != found["metadata"]["generation"]:
-            verdict = Verdict(Readiness.WORKING, "Updating", "It is being updated.")
+            verdict = Verdict.working("Updating", "It is being updated.")
         else:
             unready = Readiness.STALLED if "Stalled" in true else Readiness.WORKING
             ready = conditions["Ready"]

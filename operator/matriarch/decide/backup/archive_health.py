@@ -25,7 +25,7 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
         return Condition("ArchivingWal", "False", "ArchiveGivenUp", message)
     if not facts.desired.archives:
         return None
-    holder = facts.get(facts.holder) if facts.holder is not None else None
+    holder = facts.primary
     if holder is not None and _needs_restart(holder):
         message = (
             f"No WAL is archived until {holder.name} restarts with the archive's settings, so point-in-time recovery "

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 MAX_LAG = 60.0
 """The maximum replica lag in seconds, as for logical backups. A replica further behind would give a stale backup."""
@@ -68,8 +68,7 @@ def choose(candidates: Iterable[SourceCandidate], *, number: int, primary: bool,
 def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
     wanted = [c for c in there if c.ready and c.claim and (c.role == "primary" or not primary)]
     if wanted and not any(c.shared for c in wanted):
-        return Verdict(
-            Readiness.STALLED,
+        return Verdict.stalled(
             "VolumeNotShared",
             f"The volume of {wanted[0].name} can be mounted by only one Pod (ReadWriteOncePod), but a "
             "physical backup reads it from a second Pod: take a logical backup, or give the instances "
@@ -77,8 +76,7 @@ def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
         )
     what = "the primary is" if primary else "neither an up-to-date replica nor the primary is"
     verb = "not ready" if primary else "ready"
-    return Verdict(
-        Readiness.WORKING,
+    return Verdict.working(
         "NoMember",
         f"A physical backup reads the files of an instance, but {what} {verb}.",
     )

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Literal
 
+from matriarch.decide.objects import rfc3339
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthFacts:
@@ -88,7 +90,7 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
         return (
             "False",
             "Overdue",
-            f"BackupSchedule {name} was due at {_at(due)} and has completed no backup since.",
+            f"BackupSchedule {name} was due at {rfc3339(due)} and has completed no backup since.",
         )
     if facts.broken:  # manual backups and those of other schedules do not make up for this one
         name = min(facts.broken)
@@ -104,13 +106,9 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
             "WAL archiving, which reduces that loss to a minute."
         )
     if not facts.due:
-        message = f"The newest backup is from {_at(facts.last_success)}; no further backups are scheduled.{lost}"
+        message = f"The newest backup is from {rfc3339(facts.last_success)}; no further backups are scheduled.{lost}"
         return "True", "BackedUpByHand", message
-    return "True", "BackedUp", f"The newest backup is from {_at(facts.last_success)}.{lost}"
-
-
-def _at(time: datetime) -> str:
-    return f"{time:%Y-%m-%dT%H:%M:%SZ}"
+    return "True", "BackedUp", f"The newest backup is from {rfc3339(facts.last_success)}.{lost}"
 
 
 def newest(times: Iterable[datetime | None]) -> datetime | None:

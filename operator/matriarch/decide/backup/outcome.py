@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import is_transient
 from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import status_of
 
 B = TypeVar("B", bound=Mapping[str, Any])
 
@@ -52,7 +53,7 @@ class BackupOutcome:
 
 
 def backup_defect(backup: Mapping[str, Any]) -> BackupDefect | None:
-    status = backup.get("status") or {}
+    status = status_of(backup)
     if (status.get("physical") or {}).get("pages") == "suspect":
         return BackupDefect(Reason.SUSPECT, "Some of its pages failed their checksum.")
     if is_unrestorable(backup):
@@ -76,7 +77,7 @@ def can_attempt_restore(backup: Mapping[str, Any]) -> bool:
 
 def backup_chain(backup: B, backups: Sequence[B]) -> list[B]:
     """Return a backup and those among `backups` that it depends on, newest first."""
-    by_id = {(b.get("status") or {}).get("id") or "": b for b in backups}
+    by_id = {status_of(b).get("id") or "": b for b in backups}
     chain = [backup]
     while (parent := ((chain[-1].get("status") or {}).get("physical") or {}).get("parent")) in by_id:
         chain.append(by_id.pop(parent))
@@ -97,13 +98,13 @@ def needs_full_backup(backups: Sequence[Mapping[str, Any]], store: str) -> bool:
 
 
 def is_good_backup(backup: Mapping[str, Any]) -> bool:
-    return (backup.get("status") or {}).get("phase") == Phase.COMPLETE and backup_defect(backup) is None
+    return status_of(backup).get("phase") == Phase.COMPLETE and backup_defect(backup) is None
 
 
 def backup_outcome(name: str, backup: Mapping[str, Any] | None) -> BackupOutcome:
     if backup is None:
         return BackupOutcome(name=name)
-    status = backup.get("status") or {}
+    status = status_of(backup)
     phase = Phase(status.get("phase") or Phase.PENDING)
     ready: Mapping[str, Any] = next((c for c in status.get("conditions") or () if c.get("type") == "Ready"), {})
     latest = status.get("error") or ready

@@ -119,7 +119,7 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
         return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=REQUEUE_DELAY)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Starting", "The backup Job is being created."),
+        verdict=Verdict.working("Starting", "The backup Job is being created."),
         begin=True,
         jobs_made=1,
         requeue=timedelta(0),
@@ -137,7 +137,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if job is None and not facts.job_seen and facts.physical and facts.cluster is None:
         return _failed(facts, "ClusterDeleted", "The cluster was deleted before its files were read.")
     if job is None and not facts.job_seen:
-        verdict = Verdict(Readiness.WORKING, "Starting", "The backup Job is being created.")
+        verdict = Verdict.working("Starting", "The backup Job is being created.")
         return BackupPlan(
             phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
         )
@@ -153,7 +153,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if active is not None and idle:
         return _never_began(facts, active)
     if active is not None:
-        running = Verdict(Readiness.WORKING, "Running", f"Job {active.name} is running; see status.progress.")
+        running = Verdict.working("Running", f"Job {active.name} is running; see status.progress.")
         verdict = delay_verdict(active, facts.result, "backup") or running
         return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=REQUEUE_DELAY)
     if awaited.state is WaitState.FAILED:
@@ -161,8 +161,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     # The Job disappeared, or succeeded but its result is lost. Running the same task again returns the result or
     # finishes the work.
     if made < MAX_JOBS:
-        verdict = Verdict(
-            Readiness.WORKING,
+        verdict = Verdict.working(
             "Retrying",
             "The backup Job is gone without a result and is being recreated for the same backup.",
         )
@@ -182,12 +181,12 @@ def _complete(result: Result) -> Verdict:
             f"The backup is complete but Suspect: {result.suspect} pages fail their checksum. It is kept but "
             "does not count as good. Check the source instance's disk, then take another backup."
         )
-    return Verdict(Readiness.READY, "Suspect" if result.suspect else "Complete", message)
+    return Verdict.ready("Suspect" if result.suspect else "Complete", message)
 
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
     """Plan for a Job that the API server rejected, because of a quota or a policy."""
-    return _held_up(facts, Verdict(Readiness.WORKING, "JobRefused", f"The backup Job cannot be created: {why}"))
+    return _held_up(facts, Verdict.working("JobRefused", f"The backup Job cannot be created: {why}"))
 
 
 def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
@@ -205,7 +204,7 @@ def _never_began(facts: BackupFacts, job: JobFacts) -> BackupPlan:
         return replace(_failed(facts, "NeverStarted", give_up_message(job, physical=facts.physical)), drop_job=True)
     return BackupPlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Retrying", retry_message(job, physical=facts.physical)),
+        verdict=Verdict.working("Retrying", retry_message(job, physical=facts.physical)),
         drop_job=True,
         jobs_made=facts.jobs_made,
         job_seen=True,
@@ -219,15 +218,13 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
     if facts.again is not None:
         return facts.again
     if cluster is None:
-        return Verdict(
-            Readiness.WORKING,
+        return Verdict.working(
             "MissingCluster",
             f"There is no DatabaseCluster {facts.cluster_name} in this namespace. Create it, or create a new "
             "Backup with another spec.cluster.",
         )
     if cluster.deleting:
-        return Verdict(
-            Readiness.STALLED,
+        return Verdict.stalled(
             "ClusterDeleted",
             f"DatabaseCluster {facts.cluster_name} is being deleted and can no longer be backed up.",
         )
@@ -238,8 +235,7 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
     if facts.holder is not None:
         return queue_verdict(facts.holder, facts.now - facts.created)
     if cluster.ready_instances == 0:
-        return Verdict(
-            Readiness.WORKING,
+        return Verdict.working(
             "ClusterNotReady",
             f"No instance of {facts.cluster_name} is ready; see `kubectl describe dbc {facts.cluster_name}`.",
         )
@@ -252,13 +248,13 @@ def queue_verdict(holder: Operation, waited: timedelta) -> Verdict:
     if waited <= QUEUE_WITHIN:
         return waiting_for(holder, reason or "Queued")
     message = f"Gave up after waiting {QUEUE_WITHIN // timedelta(hours=1)} hours for {holder}. Create a new Backup."
-    return Verdict(Readiness.STALLED, reason or "NeverStarted", message)
+    return Verdict.stalled(reason or "NeverStarted", message)
 
 
 def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:
     return BackupPlan(
         phase=Phase.FAILED,
-        verdict=Verdict(Readiness.STALLED, reason, message),
+        verdict=Verdict.stalled(reason, message),
         jobs_made=facts.jobs_made,
         job_seen=facts.job_seen or facts.job is not None,
         finished=True,

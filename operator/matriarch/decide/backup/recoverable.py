@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.recovery_window import merge_periods
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.postgres.lsn import parse_lsn
@@ -58,7 +59,7 @@ def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWa
     if previous and previous["place"] == bases["place"]:
         periods += [(b["finishedAt"], previous["until"]) for b in backups if b["finishedAt"] >= previous["since"]]
     if wal is not None and wal.place == bases["place"] and wal.until is not None:
-        until = _text(datetime.fromtimestamp(wal.until, UTC))
+        until = rfc3339(datetime.fromtimestamp(wal.until, UTC))
         periods += [(b["finishedAt"], until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < wal.end]
     if not (periods := [(since, until) for since, until in periods if since <= until]):
         return None
@@ -101,13 +102,9 @@ def recovery_windows(status: Status) -> list[tuple[str, str]]:
         periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]
         periods.append((live["since"], live["until"]))
     merged = merge_periods((datetime.fromisoformat(since), datetime.fromisoformat(until)) for since, until in periods)
-    return [(_text(since), _text(until)) for since, until in merged]
+    return [(rfc3339(since), rfc3339(until)) for since, until in merged]
 
 
 def archive_store(status: Status) -> str | None:
     """Return the name of the store with the WAL archive, also while there is no primary."""
     return (status.get("walArchive") or (status.get("backup") or {}).get("bases") or {}).get("store")
-
-
-def _text(time: datetime) -> str:
-    return f"{time:%Y-%m-%dT%H:%M:%SZ}"

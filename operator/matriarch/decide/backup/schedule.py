@@ -186,16 +186,15 @@ def _retention_after(facts: ScheduleFacts, runs: list[Run]) -> str | None:
 
 def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -> Verdict:
     if facts.refusal:
-        return Verdict(Readiness.STALLED, "InvalidSchedule", facts.refusal)
+        return Verdict.stalled("InvalidSchedule", facts.refusal)
     if facts.fires.next is None:
-        return Verdict(
-            Readiness.STALLED,
+        return Verdict.stalled(
             "NeverFires",
             "The cron expression never fires: no date matches it. Correct spec.cron, for example to `0 2 * * *`.",
         )
     if facts.suspended:
         until = "the cluster wakes" if facts.hibernated else "spec.suspend is false"
-        return Verdict(Readiness.READY, "Suspended", f"Suspended: no backups are made until {until}.")
+        return Verdict.ready("Suspended", f"Suspended: no backups are made until {until}.")
     if facts.missing is not None:
         return Verdict(
             Readiness.WORKING if facts.missing < CLUSTER_WITHIN else Readiness.STALLED,
@@ -206,9 +205,8 @@ def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -
     when = f"next backup at {next_run:%Y-%m-%dT%H:%M:%SZ}"
     finished = [run for run in runs if run.phase is not RunPhase.ACTIVE]
     if finished and finished[-1].phase is RunPhase.FAILED:
-        return Verdict(
-            Readiness.READY,
+        return Verdict.ready(
             "LastBackupFailed",
             f"Backup {finished[-1].name} failed: {finished[-1].message or 'see its conditions'}; {when}.",
         )
-    return Verdict(Readiness.READY, "Scheduled", f"{when[0].upper()}{when[1:]}.")
+    return Verdict.ready("Scheduled", f"{when[0].upper()}{when[1:]}.")

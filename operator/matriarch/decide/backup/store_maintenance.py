@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal
 
+from matriarch.common.backoff import backoff
+
 DAILY = timedelta(days=1)
 STARVED = timedelta(days=2)
 FIRST_PAUSE = timedelta(minutes=15)
@@ -62,8 +64,7 @@ def due(facts: MaintenanceFacts) -> bool:
     if facts.busy and facts.now - last.finished < STARVED:
         return False
     if last.failures:
-        pause = min(FIRST_PAUSE * (1 << min(last.failures - 1, 10)), LONGEST_PAUSE)
-        return facts.now - last.finished >= pause
+        return facts.now - last.finished >= backoff(last.failures, FIRST_PAUSE, LONGEST_PAUSE)
     return (
         facts.asked
         or (facts.newest_backup is not None and facts.newest_backup > last.started)

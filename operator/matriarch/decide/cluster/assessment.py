@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 
 from matriarch.decide.cluster import terminating_pvcs
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOST_AFTER = timedelta(minutes=3)
@@ -31,7 +32,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
     if lease is None or not (lease.opened or facts.follows or forced or promoted):
-        return Verdict(Readiness.WORKING, "Creating", _creating(facts))
+        return Verdict.working("Creating", _creating(facts))
     if not facts.serving:
         if under_way is not None and under_way.reason == "SwitchingOver":
             return under_way
@@ -44,7 +45,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
         return stuck
     if facts.closed_for:
         message = f"Clients are refused while {facts.closed_for} replaces the data."
-        return Verdict(Readiness.WORKING, "Restoring", message)
+        return Verdict.working("Restoring", message)
     left = [i.name for i in facts.instances if i.name not in desired.instances and (i.pod or i.claim)]
     keeping = [
         i.name for i in facts.instances if i.name in left and i.pod and terminating_pvcs.keeps_replaced(lease, i)
@@ -55,29 +56,29 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
             f"{', '.join(silent)} may have data that an in-place Restore replaced, and does not answer. If "
             f"its node is permanently lost, run `kubectl delete {objects}`."
         )
-        return Verdict(Readiness.WORKING, "Scaling", message)
+        return Verdict.working("Scaling", message)
     if keeping:
         message = (
             f"{', '.join(keeping)} is kept because its volume has data that an in-place Restore replaced. Set "
             f"the annotation {terminating_pvcs.FORGET_REPLACED} when that data is no longer needed."
         )
-        return Verdict(Readiness.WORKING, "Scaling", message)
+        return Verdict.working("Scaling", message)
     if left:
-        return Verdict(Readiness.WORKING, "Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+        return Verdict.working("Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
     behind = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
     if behind:
         details = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
-        return Verdict(Readiness.WORKING, "InstancesNotReady", details)
+        return Verdict.working("InstancesNotReady", details)
     unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
     if unaware:
         message = f"Waiting for {', '.join(unaware)} to apply the configuration."
-        return Verdict(Readiness.WORKING, "ApplyingConfiguration", message)
+        return Verdict.working("ApplyingConfiguration", message)
     if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
         details = f"{facts.holder} follows {desired.source}, {_replicas(facts)}."
-        return Verdict(Readiness.READY, "AllInstancesReady", details)
+        return Verdict.ready("AllInstancesReady", details)
     if short := describe_unready_poolers(facts):
-        return Verdict(Readiness.WORKING, "PoolerNotReady", short)
-    return Verdict(Readiness.READY, "AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
+        return Verdict.working("PoolerNotReady", short)
+    return Verdict.ready("AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
 
 
 def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
@@ -100,7 +101,7 @@ def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
 
 def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
     """Return a verdict if the primary's volume is full. Only a user can decide how much larger it may become."""
-    holder = facts.get(facts.holder) if facts.holder else None
+    holder = facts.primary
     if holder is None or holder.agent is None or not holder.agent.writes_stopped:
         return None
     claim = holder.claim
@@ -108,24 +109,22 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
         claim.requested < facts.desired.storage or (claim.capacity or claim.requested) < claim.requested
     ):
         detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
-        return Verdict(
-            Readiness.WORKING, "VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}"
-        )
+        return Verdict.working("VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}")
     message = (
         f"The volume of {holder.name} is full{free_space_note(holder)} and no replica has enough free space to take "
         "over, so writes are stopped; reads continue. Raise spec.storage.size. To free up space instead, "
         "begin a session with SET default_transaction_read_only = off and DROP or TRUNCATE what is not "
         "needed."
     )
-    return Verdict(Readiness.STALLED, "VolumeFull", message)
+    return Verdict.stalled("VolumeFull", message)
 
 
 def not_committing(facts: ClusterSnapshot) -> Verdict | None:
     """Return a verdict if the primary admits clients but their writes hang or fail."""
-    holder = facts.get(facts.holder) if facts.holder else None
+    holder = facts.primary
     if holder is None or holder.agent is None or not holder.agent.stuck:
         return None
-    return Verdict(Readiness.WORKING, "NotCommitting", f"{holder.name} cannot commit writes: {holder.agent.stuck}.")
+    return Verdict.working("NotCommitting", f"{holder.name} cannot commit writes: {holder.agent.stuck}.")
 
 
 def free_space_note(i: Instance) -> str:
@@ -173,12 +172,8 @@ def describe(i: Instance) -> str:
     if i.agent is None:
         return "its agent does not answer"
     if i.agent.starved_since is not None and not i.agent.reason:
-        return f"it has received no WAL since {_time(i.agent.starved_since)}"
+        return f"it has received no WAL since {rfc3339(i.agent.starved_since)}"
     return i.agent.reason or i.agent.state
-
-
-def _time(at: datetime) -> str:
-    return f"{at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _creating(facts: ClusterSnapshot) -> str:
@@ -189,7 +184,7 @@ def _creating(facts: ClusterSnapshot) -> str:
 def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
     lease = facts.lease
     assert lease is not None
-    holder = facts.get(facts.holder) if facts.holder else None
+    holder = facts.primary
     if holder is not None and holder.pod is not None and holder.pod.ready and not any(i.agent for i in facts.instances):
         return _unreachable(facts)
     since = now - memory.down_since if memory.down_since is not None else timedelta(0)
@@ -209,7 +204,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
             f"discarded automatically. {_by_force(facts)}{_said(facts)}"
         )
         if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
-            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
+            return Verdict.working("Starting", f"{facts.holder}: {state}")
         long = since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
     if len(facts.desired.instances) == 1 or lease.mode == "alone":
@@ -218,7 +213,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         if facts.returned is not None:
             return _returned(facts, facts.returned)
         if len(facts.desired.instances) == 1 or (since < STARTING_FOR and not gone):
-            return Verdict(Readiness.WORKING, "Starting", f"{facts.holder}: {state}")
+            return Verdict.working("Starting", f"{facts.holder}: {state}")
         message = (
             f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
             "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
@@ -227,7 +222,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         hopeless = gone or since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
     message = f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_said(facts)}"
-    return Verdict(Readiness.WORKING, "FailingOver", message)
+    return Verdict.working("FailingOver", message)
 
 
 def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: timedelta) -> Verdict:
@@ -241,13 +236,13 @@ def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: tim
     lost = [i.name for i in others if i.agent is None]
     needed = max(lease.k if lease.mode == "quorum" else facts.desired.number, 1)
     if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
-        return Verdict(Readiness.WORKING, "DoorClosed", message)
+        return Verdict.working("DoorClosed", message)
     objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
     message += (
         f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back or, if "
         f"they are permanently lost, re-clone with `kubectl delete {objects}`."
     )
-    return Verdict(Readiness.STALLED, "DoorClosed", message)
+    return Verdict.stalled("DoorClosed", message)
 
 
 def _unreachable(facts: ClusterSnapshot) -> Verdict:
@@ -257,7 +252,7 @@ def _unreachable(facts: ClusterSnapshot) -> Verdict:
         "reach any instance on TCP 7443. Allow that traffic in the namespace's NetworkPolicies "
         "(manifests/samples/network-policy.yaml)."
     )
-    return Verdict(Readiness.WORKING, "AgentsUnreachable", message)
+    return Verdict.working("AgentsUnreachable", message)
 
 
 def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
@@ -272,8 +267,8 @@ def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
         f"this volume's data, run `matriarch promote {facts.desired.cluster} {i.name} --force`."
     )
     if i.agent is None or i.agent.role != "replica":
-        return Verdict(Readiness.WORKING, "PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
-    return Verdict(Readiness.STALLED, "PrimaryMissing", message)
+        return Verdict.working("PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
+    return Verdict.stalled("PrimaryMissing", message)
 
 
 def _by_force(facts: ClusterSnapshot) -> str:
@@ -302,7 +297,7 @@ def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> V
     message += f" otherwise a replica takes over after 15 s.{_said(facts)}"
     if since >= STARTING_FOR:  # no replica was close enough to be elected
         message += f" {_by_force(facts)}"
-    return Verdict(Readiness.WORKING, "FailingOver", message)
+    return Verdict.working("FailingOver", message)
 
 
 def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
@@ -314,7 +309,7 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
         return ""
     if i.agent is not None and i.agent.starved_since is not None:
         advice = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"
-        since = _time(i.agent.starved_since)
+        since = rfc3339(i.agent.starved_since)
         return (
             f"{i.name} has not streamed from {facts.holder} since {since}, although both are running: "
             f"{i.agent.reason or advice}"
@@ -329,5 +324,5 @@ def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
         unready = max(unready, i.pod.created)  # the Pod may be new in a rollout that started long ago
     if unready is None or now - unready < STREAMS_WITHIN:
         return ""
-    since = f" since {_time(own)}" if own is not None else ""
+    since = f" since {rfc3339(own)}" if own is not None else ""
     return f"{i.name} has not streamed from {facts.holder}{since}: {describe(i)}"

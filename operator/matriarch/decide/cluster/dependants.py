@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import condition_of
 
 Object = Mapping[str, Any]
 
@@ -27,7 +28,7 @@ def protection_fault(database: Object) -> Condition | None:
 
     Unknown counts, as for an invalid spec, unless the Database only waits for its cluster.
     """
-    found = _condition(database, "TablesProtected")
+    found = condition_of(database, "TablesProtected")
     if not found or found["status"] == "True" or found["reason"] in _CLUSTER_IS_AWAITED:
         return None
     message = f"Database {database['metadata']['name']} declares protection that is not in place. {found['message']}"
@@ -36,10 +37,10 @@ def protection_fault(database: Object) -> Condition | None:
 
 def maintenance_fault(schedule: Object) -> Condition | None:
     """Return why maintenance did not do its work. The findings of a task that succeeded are no such fault."""
-    found = _condition(schedule, "Stalled")
+    found = condition_of(schedule, "Stalled")
     if found.get("status") != "True":
-        found = _condition(schedule, "Maintained")
-        is_paused = _condition(schedule, "Ready").get("reason") in _CLUSTER_IS_AWAITED
+        found = condition_of(schedule, "Maintained")
+        is_paused = condition_of(schedule, "Ready").get("reason") in _CLUSTER_IS_AWAITED
         if found.get("status") != "False" or found["reason"] == "NeedsAttention" or is_paused:
             return None
     message = f"MaintenanceSchedule {schedule['metadata']['name']}: {found['message']}"
@@ -51,7 +52,3 @@ def merge_faults(faults: Iterable[Condition]) -> list[Condition]:
     ordered = sorted(faults, key=lambda fault: (fault.reason == "TaskUnfinished", fault.message))
     message = " ".join(fault.message for fault in ordered)
     return [Condition(first.type, "False", first.reason, message) for first in ordered[:1]]
-
-
-def _condition(resource: Object, kind: str) -> Object:
-    return next((c for c in (resource.get("status") or {}).get("conditions") or () if c["type"] == kind), {})

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster import rollout, switchover, terminating_pvcs, upgrade
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 _TAKEN = timedelta(minutes=2)
 
@@ -32,9 +32,9 @@ def one_disruption(
             None,
         )
     if memory.switchover is not None and memory.switchover.state == "running":
-        return [], memory, Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {memory.switchover.to}.")
+        return [], memory, Verdict.working("SwitchingOver", f"Switching over to {memory.switchover.to}.")
     if broken := rollout.replace_broken_pods(facts, now, waits=upgrade.awaits_turn(facts)):
-        return list(broken), memory, Verdict(Readiness.WORKING, "RollingUpdate", "Replacing Pods that could not start.")
+        return list(broken), memory, Verdict.working("RollingUpdate", "Replacing Pods that could not start.")
     if facts.holder not in facts.desired.instances or facts.holder in facts.desired.nonvoting:
         return _hand_over_leaving(facts, memory, now)
     asked, memory, note = switchover.handle_request(facts, memory, now)
@@ -65,9 +65,9 @@ def _hand_over_leaving(
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
         message = f"The primary {facts.holder} must hand over; waiting for an eligible replica to stream."
-        verdict = Verdict(Readiness.WORKING, "Scaling", message)
+        verdict = Verdict.working("Scaling", message)
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
-    note = Verdict(Readiness.WORKING, "Scaling", f"{facts.holder} must hand over: switching over to {target}.")
+    note = Verdict.working("Scaling", f"{facts.holder} must hand over: switching over to {target}.")
     if switchover.too_soon(memory, now):
         return [], memory, switchover.note_retry_delay(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
@@ -80,7 +80,7 @@ def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now
     Older agents switch to mode `alone` as soon as the spec asks for one instance, and then have no switchover target. A
     current agent makes a ready replica its voter within seconds.
     """
-    holder = facts.get(facts.holder) if facts.holder is not None else None
+    holder = facts.primary
     alone = facts.lease is not None and facts.lease.mode == "alone"
     if not alone or holder is None or holder.pod is None or not rollout.outdated(facts, holder):
         return

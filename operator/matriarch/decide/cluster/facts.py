@@ -316,13 +316,22 @@ class ClusterSnapshot:
         return self.lease.holder.instance if self.lease is not None and self.lease.holder is not None else None
 
     @property
+    def primary(self) -> Instance | None:
+        """The instance that holds the Lease, whether or not it runs."""
+        return self.get(self.holder) if self.holder is not None else None
+
+    @property
+    def primary_agent(self) -> Agent | None:
+        return primary.agent if (primary := self.primary) is not None else None
+
+    @property
     def returned(self) -> Instance | None:
         """The Lease holder's instance, if it now runs as a different incarnation from the one that led.
 
         Its volume is either the original under a new PVC or a copy from a snapshot. Without intervention it neither
         leads nor is elected.
         """
-        found = self.get(self.holder) if self.holder is not None else None
+        found = self.primary
         if self.lease is None or self.lease.holder is None or found is None or found.agent is None:
             return None
         return found if found.agent.incarnation not in ("", self.lease.holder.incarnation) else None
@@ -346,16 +355,14 @@ class ClusterSnapshot:
     @property
     def serving(self) -> bool:
         """Whether the primary's agent reports that it accepts writes or, in a replica cluster, reads."""
-        found = self.get(self.holder) if self.holder is not None else None
-        agent = found.agent if found is not None else None
+        agent = self.primary_agent
         if self.follows:
             return agent is not None and agent.role == "replica" and agent.ready
         return agent is not None and agent.role == "primary" and agent.gate_open
 
     def stream_of(self, name: str) -> Stream | None:
         """Return the stream from the primary to instance `name`, as the primary reports it while it serves."""
-        found = self.get(self.holder) if self.serving and self.holder is not None else None
-        streams = found.agent.streams if found is not None and found.agent is not None else ()
+        streams = self.primary_agent.streams if self.serving and self.primary_agent else ()
         return next((s for s in streams if s.instance == name and s.state in ("streaming", "catchup")), None)
 
     @property
@@ -364,7 +371,7 @@ class ClusterSnapshot:
 
         A replica cluster has no voters, so there it is all instances that stream.
         """
-        found = self.get(self.holder) if self.holder is not None else None
+        found = self.primary
         if self.lease is None or found is None or found.agent is None:
             return frozenset()
         streams = {(s.instance, s.incarnation) for s in found.agent.streams if s.state == "streaming"}

@@ -26,8 +26,8 @@ PRIMARY_WITHIN = timedelta(minutes=5)
 """How long the replicas wait for a waking primary. After that they start, and the usual failover rules apply."""
 _POLL = 1.0  # seconds
 
-HIBERNATED = Verdict(
-    Readiness.READY, "Hibernated", "No instance runs, and the data is kept. Set spec.hibernate to false to start it."
+HIBERNATED = Verdict.ready(
+    "Hibernated", "No instance runs, and the data is kept. Set spec.hibernate to false to start it."
 )
 
 
@@ -59,12 +59,12 @@ def stop(facts: ClusterSnapshot, memory: SavedState, actions: Iterable[Action], 
     assert memory.hibernation is not None
     if now - memory.hibernation.since < DRAIN_WITHIN and not _is_drained(facts):
         message = "Disconnecting clients, and waiting for the replicas to receive all WAL."
-        return Plan(tuple(actions), Verdict(Readiness.WORKING, "Hibernating", message), memory, _POLL)
+        return Plan(tuple(actions), Verdict.working("Hibernating", message), memory, _POLL)
     turn = {name: pod for name, pod in pods.items() if name != facts.holder} or pods
     deletions = [
         DeletePod(name, pod.uid, "the cluster hibernates") for name, pod in turn.items() if not pod.terminating
     ]
-    verdict = Verdict(Readiness.WORKING, "Hibernating", f"Stopping {', '.join(turn)}.")
+    verdict = Verdict.working("Hibernating", f"Stopping {', '.join(turn)}.")
     return Plan((*actions, *deletions), verdict, memory, _POLL)
 
 
@@ -80,7 +80,7 @@ def wake(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
     """Amend the ordinary plan of a cluster that has hibernated, until its primary serves again."""
     if plan.memory.hibernation is None:
         return plan
-    primary = facts.get(facts.holder) if facts.holder is not None else None
+    primary = facts.primary
     stopping = primary is not None and primary.pod is not None and primary.pod.terminating
     if primary is None or primary.claim is None or (facts.serving and not stopping):
         return replace(plan, memory=replace(plan.memory, hibernation=None))
@@ -91,12 +91,12 @@ def wake(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
     started = primary.agent is not None and primary.agent.role != "none" and not stopping
     actions = tuple(a for a in plan.actions if started or not isinstance(a, CreatePod) or a.instance == primary.name)
     message = "The replicas are starting." if started else f"{primary.name} starts first: {describe(primary)}"
-    return Plan(actions, Verdict(Readiness.WORKING, "Waking", message), memory, _POLL)
+    return Plan(actions, Verdict.working("Waking", message), memory, _POLL)
 
 
 def _is_drained(facts: ClusterSnapshot) -> bool:
     """Return whether no client can write any more, and every streaming replica has all WAL."""
-    primary = facts.get(facts.holder) if facts.holder is not None else None
+    primary = facts.primary
     if primary is None or primary.agent is None or primary.agent.role != "primary":
         return True
     return primary.agent.closed_by == CLOSED_BY and not any(stream.lag_bytes for stream in primary.agent.streams)

@@ -39,7 +39,7 @@ def refusal_plan(facts: ClusterSnapshot) -> Plan:
     The saved state is unchanged. Otherwise, the data of an earlier resource would make this one look like a running
     cluster.
     """
-    verdict = Verdict(Readiness.STALLED, "NameTaken", _sentence(facts, "nothing is created"))
+    verdict = Verdict.stalled("NameTaken", _sentence(facts, "nothing is created"))
     return Plan((), verdict, facts.memory, facts.desired.health_interval)
 
 
@@ -81,7 +81,7 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     actions = tuple(a for a in plan.actions if possible(a))
     message, verdict = _sentence(facts, "the cluster runs with objects missing"), plan.verdict
     if verdict.standing is Readiness.READY or verdict.reason in WAITING:
-        verdict = Verdict(Readiness.STALLED, "NameTaken", message)
+        verdict = Verdict.stalled("NameTaken", message)
     else:
         verdict = replace(verdict, message=f"{verdict.message} {message}")
     return replace(

@@ -70,7 +70,7 @@ def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
         problem = f"{wrong} Until that is corrected, the cluster runs with its previous spec."
-        verdict = Verdict(Readiness.STALLED, "InvalidSpec", problem)
+        verdict = Verdict.stalled("InvalidSpec", problem)
         if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
             # The plan's own verdict is more urgent.
             verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {problem}")
@@ -120,7 +120,7 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.desired.instances:
         actions.append(MoveBootstrap(bootstrap(facts.desired)))
     if discarded := _discard_wrong_class(facts):
-        verdict = Verdict(Readiness.WORKING, "Creating", "Recreating the PVCs with the corrected storage class.")
+        verdict = Verdict.working("Creating", "Recreating the PVCs with the corrected storage class.")
         return Plan((*actions, *discarded), verdict, memory, SOON)
     if facts.held:
         return _held(facts, memory, actions)
@@ -190,12 +190,12 @@ def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> 
             f"{facts.restore_problem} No instance of this cluster will start, and none ever had data: delete "
             "this resource and that Restore, which also deletes the volume, and create a new Restore."
         )
-        verdict = Verdict(Readiness.STALLED, "RestoreFailed", message)
+        verdict = Verdict.stalled("RestoreFailed", message)
     else:
         message = (
             f"Restore {name} is restoring the data to the volume of {first}; the instances start when it has finished."
         )
-        verdict = Verdict(Readiness.WORKING, "Restoring", message)
+        verdict = Verdict.working("Restoring", message)
     return Plan(tuple(actions), verdict, memory, SOON if actions else facts.desired.health_interval)
 
 
@@ -213,7 +213,7 @@ def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action
     first = [i for i in there if i.name == facts.holder] or there
     actions += [DeletePod(i.name, i.pod.uid, why) for i in first if i.pod is not None and not i.pod.terminating]
     message = f"Restore {name} is preparing the data that will replace this cluster's data; no instance runs meanwhile."
-    return Plan(tuple(actions), Verdict(Readiness.WORKING, "Restoring", message), memory, SOON)
+    return Plan(tuple(actions), Verdict.working("Restoring", message), memory, SOON)
 
 
 def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
@@ -228,13 +228,13 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
             "other volumes still have the old data: create a new in-place Restore with "
             "inPlace.skipSafetyBackup."
         )
-        verdict = Verdict(Readiness.STALLED, "RestoredDataMissing", message)
+        verdict = Verdict.stalled("RestoredDataMissing", message)
         return Plan(tuple(actions), verdict, memory, facts.desired.health_interval)
     actions += _volumes_and_pods(facts)
     message = (
         f"{first.name} is starting on the restored data: {describe(first)}. The other instances will then follow it."
     )
-    return Plan(tuple(actions), Verdict(Readiness.WORKING, "StartingRestored", message), memory, SOON)
+    return Plan(tuple(actions), Verdict.working("StartingRestored", message), memory, SOON)
 
 
 def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
@@ -244,22 +244,21 @@ def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]
     message = f"{facts.restore_problem} Nothing was replaced: {facts.desired.cluster} keeps its existing data."
     reason = "UpgradeRolledBack" if facts.lease.filling.is_upgrade else "RestoreGivenUp"
     actions = (*news, Resume(facts.lease.filling.restore), Announce(reason, message, warning=True))
-    return Plan(actions, Verdict(Readiness.WORKING, reason, message), memory, SOON)
+    return Plan(actions, Verdict.working(reason, message), memory, SOON)
 
 
 def _blocked(facts: ClusterSnapshot) -> Verdict | None:
     """Return a verdict if there is a reason to change nothing at all."""
     if facts.refusals:
-        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
+        return Verdict.stalled("InvalidSpec", "; ".join(facts.refusals))
     if facts.follows and not facts.desired.source:
-        return Verdict(
-            Readiness.STALLED,
+        return Verdict.stalled(
             "InvalidSpec",
             "This is a replica cluster, but spec.replica was removed: put it back. To promote the cluster, "
             "set replica.enabled: false with a promotionToken.",
         )
     if facts.certificates.broken:
-        return Verdict(Readiness.STALLED, "CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
+        return Verdict.stalled("CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
     return _data_gone(facts) if not facts.erasing else None
 
 
@@ -284,7 +283,7 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     if isinstance(found, RecoveredLease):
         message = f"{what}; it is being rewritten from the copy on {found.source}."
         actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
-        return Plan(actions, Verdict(Readiness.WORKING, reason, message), facts.memory, SOON)
+        return Plan(actions, Verdict.working(reason, message), facts.memory, SOON)
     claims = [i for i in facts.instances if i.claim is not None]
     if not claims:
         message = (
@@ -292,7 +291,7 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
             f"{facts.memory.system_identifier}, so nothing is initialized. Restore a backup into a new "
             "cluster, or delete this resource to start over."
         )
-        return Plan((), Verdict(Readiness.STALLED, reason, message), facts.memory, facts.desired.health_interval)
+        return Plan((), Verdict.stalled(reason, message), facts.memory, facts.desired.health_interval)
     message = (
         f"{what}, so no primary can be elected and nothing is initialized. It cannot be rewritten: "
         f"{found.why}. Bring back the missing instances, restore the Lease from a newer etcd backup, or "
@@ -315,8 +314,7 @@ def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
     # (`decide/ha/takeover.py`).
     if any(i.claim is not None for i in facts.instances if i.name in named or lease.mode == "alone"):
         return None
-    return Verdict(
-        Readiness.STALLED,
+    return Verdict.stalled(
         "DataMissing",
         f"The Lease {facts.desired.cluster} records database {lease.system_identifier} on {', '.join(named)}, "
         "but none of their volumes exists. Bring a volume back, or restore a backup into a new cluster. To "
@@ -329,12 +327,12 @@ def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
     claims = [i.claim for i in facts.instances if i.claim is not None]
     memory = replace(memory, system_identifier="", holder=None)
     if any(not c.terminating for c in claims):
-        verdict = Verdict(Readiness.WORKING, "Adopting", "Adopting the remaining volumes.")
+        verdict = Verdict.working("Adopting", "Adopting the remaining volumes.")
         return Plan((ForgetErasure(),), verdict, memory, SOON)
     if claims:
-        verdict = Verdict(Readiness.WORKING, "Erasing", "Waiting for the previous volumes to be deleted.")
+        verdict = Verdict.working("Erasing", "Waiting for the previous volumes to be deleted.")
         return Plan((), verdict, memory, SOON)
-    verdict = Verdict(Readiness.WORKING, "Creating", "The previous data is deleted; creating a new cluster.")
+    verdict = Verdict.working("Creating", "The previous data is deleted; creating a new cluster.")
     return Plan((FinishErasure(),), verdict, memory, 0.1)
 
 

@@ -201,11 +201,11 @@ def _next(
             f"Restart pending for {', '.join(i.name for i in due)}; waiting until {facts.tried_by} has shown "
             "that Pods start with the new image."
         )
-        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+        return (), Verdict.working("RollingUpdate", message)
     waiting = _waits_for(facts, mine)
     if waiting is not None:
         names = ", ".join(i.name for i in due)
-        return (), Verdict(Readiness.WORKING, "RollingUpdate", f"Restart pending for {names}; {waiting}")
+        return (), Verdict.working("RollingUpdate", f"Restart pending for {names}; {waiting}")
     holder = next((i for i in mine if i.name == facts.holder), None)
     if len(mine) == 1 and holder is not None:
         return _alone(facts, holder)
@@ -213,7 +213,7 @@ def _next(
         message = (
             f"Restarting {holder.name} in place: the primary must be the first to lower {', '.join(_lowered(holder))}."
         )
-        return [RestartPostgres(holder.name, in_place=True)], Verdict(Readiness.WORKING, "RollingUpdate", message)
+        return [RestartPostgres(holder.name, in_place=True)], Verdict.working("RollingUpdate", message)
     wanted = facts.desired.priorities
     replicas = sorted(
         (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
@@ -227,15 +227,15 @@ def _next(
             message = f"Restart pending for {i.name}; waiting until enough other replicas stream."
             if terminating_pvcs.has_terminating_pvc(i):  # that may never happen, so continue with the other replicas
                 message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
-                copied = Verdict(Readiness.WORKING, "RollingUpdate", message)
+                copied = Verdict.working("RollingUpdate", message)
                 continue
             if _locked_out(facts, i):
                 message = (
                     f"The API server rejects {i.name} because its ServiceAccount was deleted. Kubernetes "
                     "issues a new token within an hour; until then a failover may not be possible."
                 )
-            return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
-        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}.")
+            return (), Verdict.working("RollingUpdate", message)
+        note = Verdict.working("RollingUpdate", f"Restarting {i.name}.")
         if outdated(facts, i) and i.pod is not None:
             why = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
             return [DeletePod(i.name, i.pod.uid, why, replaced=True)], note
@@ -248,14 +248,14 @@ def _next(
             "copy of some data. If an in-place Restore replaced that data, set the annotation "
             f"{terminating_pvcs.FORGET_REPLACED}."
         )
-        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+        return (), Verdict.working("RollingUpdate", message)
     if holder is not None and {i.name for i in mine} <= {holder.name, *facts.desired.nonvoting}:
         return _alone(facts, holder)
     return _primary_last(facts, holder)
 
 
 def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
-    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {i.name}, the only instance that can be primary.")
+    note = Verdict.working("RollingUpdate", f"Restarting {i.name}, the only instance that can be primary.")
     if outdated(facts, i) and i.pod is not None and not terminating_pvcs.must_keep_pod(facts, i):
         return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
     if i.agent is None or not i.agent.pending:
@@ -272,12 +272,12 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
     target = best_target(facts, among=current & frozenset(facts.desired.instances))
     if target is None:
         message = f"Restart pending for {holder.name}; waiting for a replica that can take over."
-        return (), Verdict(Readiness.WORKING, "RollingUpdate", message)
+        return (), Verdict.working("RollingUpdate", message)
     if holder.pod is not None and _locked_out(facts, holder) and not terminating_pvcs.has_terminating_pvc(holder):
         # The primary cannot record a switchover target in the Lease, so an election replaces it.
-        note = Verdict(Readiness.WORKING, "RollingUpdate", f"Restarting {holder.name}; a replica will take over.")
+        note = Verdict.working("RollingUpdate", f"Restarting {holder.name}; a replica will take over.")
         return [DeletePod(holder.name, holder.pod.uid, LOCKED_OUT, replaced=True)], note
-    note = Verdict(Readiness.WORKING, "RollingUpdate", f"Switching over from {holder.name} to {target}.")
+    note = Verdict.working("RollingUpdate", f"Switching over from {holder.name} to {target}.")
     return [BeginSwitchover(holder.name, target, "rolling update")], note
 
 
@@ -332,7 +332,7 @@ def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
     others = facts.streaming_voters - {i.name}
     able = set(facts.desired.instances) - {facts.holder, i.name, *facts.desired.nonvoting}
     copied = terminating_pvcs.has_terminating_pvc(i) and facts.desired.required
-    holder = facts.get(facts.holder) if facts.holder is not None else None
+    holder = facts.primary
     renews = holder is None or not _locked_out(facts, holder)
     changes = i.pod is not None and i.pod.hash != i.wanted_hash
     more = int(changes and any(_seeks_node(o, now) for o in facts.instances))

@@ -15,7 +15,7 @@ from matriarch.decide.cluster.actions import Action, Announce, BeginSwitchover
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState, Switchover
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.decide.ha.failover_cause import describe_cause
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 GIVE_UP = timedelta(seconds=60)
 """The timeout in case the primary dies during a switchover, which otherwise takes under a second or aborts itself."""
@@ -83,7 +83,7 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
     )  # it held the Lease all along
     if facts.holder == running.to and facts.returned is None and not waits:
         return replace(running, state="done", finished=now, message=f"{running.to} is primary.")
-    holder = facts.get(facts.holder) if facts.holder else None
+    holder = facts.primary
     report = holder.agent.switchover if holder is not None and holder.agent is not None else None
     ended = report is not None and report[0] == running.to and report[1] != "running" and facts.serving
     if report is not None and ended and (report[1] == "aborted" or now - running.started >= RECLAIMED):
@@ -135,7 +135,7 @@ def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
     Voters that have replayed nearly all their WAL come first, then the highest priority, the least lag and the lowest
     name. If all are behind with replay, the primary itself refuses the switchover and reports why.
     """
-    holder = facts.get(facts.holder) if facts.holder else None
+    holder = facts.primary
     lag = {s.instance: s.lag_bytes or 0 for s in (holder.agent.streams if holder and holder.agent else ())}
     candidates = [
         i for i in facts.streaming_voters & among if (found := facts.get(i)) and found.agent and found.agent.ready
@@ -160,8 +160,8 @@ def handle_request(
         return [], memory, None
     problem = _obstacle(facts, wanted)
     if problem is not None:
-        return [], memory, Verdict(Readiness.WORKING, "SwitchoverPending", f"spec.primary is {wanted}: {problem}")
-    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {wanted}, as spec.primary requests.")
+        return [], memory, Verdict.working("SwitchoverPending", f"spec.primary is {wanted}: {problem}")
+    note = Verdict.working("SwitchingOver", f"Switching over to {wanted}, as spec.primary requests.")
     if too_soon(memory, now):
         return [], memory, note_retry_delay(memory, note, now)
     assert facts.holder is not None
@@ -184,7 +184,7 @@ def _by_annotation(
         return list(event), replace(memory, switchover=refused), None
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, target, "annotation")
-    note = Verdict(Readiness.WORKING, "SwitchingOver", f"Switching over to {target}, as the annotation requests.")
+    note = Verdict.working("SwitchingOver", f"Switching over to {target}, as the annotation requests.")
     return [action], record_start(memory, action, now), note
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 FORGET_REPLACED = "matriarch.dev/forget-replaced"
 """The annotation that confirms that the data which an in-place Restore replaced is no longer needed.
@@ -44,8 +44,7 @@ def keeps_replaced(lease: LeaseState, i: Instance) -> bool:
 
 def _source_has_it(facts: ClusterSnapshot) -> bool:
     """Return whether this is a streaming replica cluster, which can clone all its data from the source again."""
-    holder = facts.get(facts.holder) if facts.holder is not None and facts.follows else None
-    site = holder.agent.site if holder is not None and holder.agent is not None else None
+    site = facts.primary_agent.site if facts.primary_agent and facts.follows else None
     return site is not None and site.streaming
 
 
@@ -88,4 +87,4 @@ def verdict(facts: ClusterSnapshot) -> Verdict | None:
         message += f"then raise spec.instances to {more} to copy the data. You can lower the number again afterwards."
     else:
         message += "then delete the Pod if it does not recover, and reattach the volume with a new PVC."
-    return Verdict(Readiness.STALLED, "VolumeBeingDeleted", message)
+    return Verdict.stalled("VolumeBeingDeleted", message)

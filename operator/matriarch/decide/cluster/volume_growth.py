@@ -71,7 +71,7 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
     if (full := writes_stopped(replace(facts, desired=replace(facts.desired, storage=0)))) is not None:
         return replace(full, message=f"{full.message} {message}")
     if verdict.standing is Readiness.READY:
-        return Verdict(Readiness.STALLED, "VolumeNotGrown", message)
+        return Verdict.stalled("VolumeNotGrown", message)
     return replace(verdict, message=f"{verdict.message} {message}")
 
 

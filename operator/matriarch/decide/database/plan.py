@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 _NAMES_SHOWN = 20
 
@@ -32,11 +32,11 @@ Plan = list[Change | Pending]
 
 
 def stalled(subject: str, reason: str, message: str) -> Pending:
-    return Pending(subject, Verdict(Readiness.STALLED, reason, message))
+    return Pending(subject, Verdict.stalled(reason, message))
 
 
 def waiting(subject: str, reason: str, message: str) -> Pending:
-    return Pending(subject, Verdict(Readiness.WORKING, reason, message))
+    return Pending(subject, Verdict.working(reason, message))
 
 
 def missing_role(subject: str, role: str) -> Pending:
@@ -45,7 +45,7 @@ def missing_role(subject: str, role: str) -> Pending:
 
 def missing_table(subject: str, what: str) -> Pending:
     """Tables come from migrations, and those may in turn wait for the Database to be ready."""
-    return Pending(subject, Verdict(Readiness.READY, "WaitingForTables", f"Waiting for the {what}."))
+    return Pending(subject, Verdict.ready("WaitingForTables", f"Waiting for the {what}."))
 
 
 def listed(names: Sequence[str]) -> str:

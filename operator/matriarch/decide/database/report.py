@@ -28,11 +28,11 @@ class Outcome:
 
 
 def overall_verdict(outcome: Outcome) -> Verdict:
-    verdict = _most_severe(outcome.pending) or Verdict(Readiness.READY, "Applied", "The database matches its spec.")
+    verdict = _most_severe(outcome.pending) or Verdict.ready("Applied", "The database matches its spec.")
     if outcome.locale_difference and verdict.reason == "Applied":
-        verdict = Verdict(Readiness.READY, "Applied", f"All but the locale is applied. {outcome.locale_difference}")
+        verdict = Verdict.ready("Applied", f"All but the locale is applied. {outcome.locale_difference}")
     if verdict.reason == "Applied":
-        return Verdict(Readiness.READY, "Applied", " ".join([verdict.message, *(w.message for w in outcome.warnings)]))
+        return Verdict.ready("Applied", " ".join([verdict.message, *(w.message for w in outcome.warnings)]))
     return verdict
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.progress import duration
 from matriarch.decide.maintenance.report import TaskResult
+from matriarch.decide.objects import annotations_of, status_of
 from matriarch.reports.insights import Finding
 
 Object = Mapping[str, Any]
@@ -27,7 +28,7 @@ def check_cluster(name: str, cluster: Object) -> TaskResult | None:
     if name not in check:
         return None
     result = TaskResult(name)
-    check[name](cluster["spec"], cluster.get("status") or {}, result)
+    check[name](cluster["spec"], status_of(cluster), result)
     return result
 
 
@@ -111,9 +112,9 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
     """Decide which drills to request with the value `request`. A drill that passed since `accept_since` counts."""
     ask, waiting, records, without_backup = [], [], [], []
     for schedule in schedules:
-        name, status = schedule["metadata"]["name"], schedule.get("status") or {}
+        name, status = schedule["metadata"]["name"], status_of(schedule)
         state, last = status.get("drill") or {}, status.get("lastDrill")
-        asked = (schedule["metadata"].get("annotations") or {}).get(annotation)
+        asked = annotations_of(schedule).get(annotation)
         is_recent = last and last["result"] == "Passed" and datetime.fromisoformat(last["finishedAt"]) > accept_since
         if last and (is_recent or (state.get("handled") == request and not state.get("active"))):
             records.append((name, last))

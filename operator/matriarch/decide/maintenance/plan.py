@@ -12,7 +12,7 @@ from datetime import date, datetime, timedelta
 from matriarch.common.errors import Refused
 from matriarch.decide.maintenance.tasks import due_tasks, parse_request
 from matriarch.decide.maintenance.window import Window, latest_opening
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 ROLLOUT_FIRST = timedelta(minutes=30)
 """How long after the window opens a run waits for restarts, which would interrupt it."""
@@ -57,14 +57,14 @@ class SchedulePlan:
 def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     if facts.obstacle is not None:
         return SchedulePlan(facts.obstacle)
-    idle = Verdict(Readiness.READY, "Scheduled", "Waiting for the next window.")
+    idle = Verdict.ready("Scheduled", "Waiting for the next window.")
     if facts.suspended:
-        idle = Verdict(Readiness.READY, "Suspended", "Only requested runs start, because spec.suspend is true.")
+        idle = Verdict.ready("Suspended", "Only requested runs start, because spec.suspend is true.")
     if facts.request is not None:
         try:
             tasks, dry_run = parse_request(facts.request, facts.periods)
         except Refused as error:  # A mistyped request must not stop the scheduled runs.
-            idle = Verdict(Readiness.READY, error.reason, f"The requested run was not started: {error}")
+            idle = Verdict.ready(error.reason, f"The requested run was not started: {error}")
         else:
             deadline = facts.now + timedelta(hours=facts.window.hours)
             return _begin(Run(tasks=tasks, deadline=deadline, request=facts.request, dry_run=dry_run))
@@ -73,7 +73,7 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     if facts.suspended or opening.end - facts.now < SHORTEST_RUN or facts.last_window == opening.day or not tasks:
         return SchedulePlan(idle)
     if facts.restarts_pending and facts.now - opening.start < ROLLOUT_FIRST:
-        return SchedulePlan(Verdict(Readiness.READY, "WaitingForCluster", "Waiting for the cluster's rolling update."))
+        return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the cluster's rolling update."))
     return _begin(Run(tasks=tasks, deadline=opening.end, day=opening.day))
 
 
@@ -82,7 +82,7 @@ def _begin(run: Run) -> SchedulePlan:
 
 
 def running(tasks: Sequence[str], detail: str = "") -> Verdict:
-    return Verdict(Readiness.READY, "Running", f"Running {', '.join(tasks) or 'no task'}. {detail}".strip())
+    return Verdict.ready("Running", f"Running {', '.join(tasks) or 'no task'}. {detail}".strip())
 
 
 def missed_window(window: Window, now: datetime, since: datetime, last_window: date | None) -> date | None:

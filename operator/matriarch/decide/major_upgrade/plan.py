@@ -96,7 +96,7 @@ def _idle(facts: UpgradeFacts, last: Upgrade | None) -> UpgradePlan:
 def _stalled(facts: UpgradeFacts, reason: str, why: str) -> Verdict:
     if facts.cluster.standing is not Readiness.READY:  # The cluster's own trouble is more urgent.
         return facts.cluster
-    return Verdict(Readiness.STALLED, reason, f"The cluster stays on PostgreSQL {facts.data_version}. {why}")
+    return Verdict.stalled(reason, f"The cluster stays on PostgreSQL {facts.data_version}. {why}")
 
 
 def _job_step(facts: UpgradeFacts, upgrade: Upgrade, patience: timedelta) -> UpgradePlan | None:
@@ -175,7 +175,7 @@ def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: Step) -> UpgradePlan:
 
 def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action: Action | None = None) -> UpgradePlan:
     message = f"Upgrading to PostgreSQL {upgrade.to_version}: {_ACTIVITY[upgrade.step]} {detail}".strip()
-    verdict = Verdict(Readiness.WORKING, "Upgrading", message)
+    verdict = Verdict.working("Upgrading", message)
     starting = upgrade.step is Step.START and facts.now - upgrade.step_started_at < START_PATIENCE
     if starting and facts.cluster.reason != "StartingRestored":
         verdict = replace(verdict, message=f"{message} {facts.cluster.message}")

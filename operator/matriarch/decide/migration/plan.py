@@ -16,7 +16,7 @@ from matriarch.decide.migration.advice import with_next_step
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, Run, Step
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.restore.application import APPLICATION_WITHIN
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
 SUPERSEDED = "Superseded"
@@ -80,7 +80,7 @@ def _idle(facts: MigrationFacts) -> MigrationPlan:
     if facts.obstacle is not None:
         return MigrationPlan(last, facts.obstacle)
     if changed and facts.awaited_extensions is not None:
-        return MigrationPlan(last, Verdict(Readiness.WORKING, "WaitingForExtensions", facts.awaited_extensions))
+        return MigrationPlan(last, Verdict.working("WaitingForExtensions", facts.awaited_extensions))
     run = Run(
         number=last.number + 1 if last else 1,
         revision=facts.revision,
@@ -284,17 +284,17 @@ def _finish(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 def _final_verdict(facts: MigrationFacts, run: Run) -> Verdict:
     if run.error is None:
-        return Verdict(Readiness.READY, "UpToDate", "All migrations are applied.")
+        return Verdict.ready("UpToDate", "All migrations are applied.")
     if run.error.reason == SUPERSEDED:
-        return Verdict(Readiness.WORKING, SUPERSEDED, run.error.message)
+        return Verdict.working(SUPERSEDED, run.error.message)
     message = with_next_step(run.error.message, next(iter(facts.failed_migrations), None))
-    return Verdict(Readiness.STALLED, run.error.reason, message)
+    return Verdict.stalled(run.error.reason, message)
 
 
 def _stay(run: Run, action: Action | None = None, detail: str = "") -> MigrationPlan:
     assert run.step is not None
     reason, message = _PROGRESS[run.step]
-    return MigrationPlan(run, Verdict(Readiness.WORKING, reason, f"{message} {detail}".strip()), action)
+    return MigrationPlan(run, Verdict.working(reason, f"{message} {detail}".strip()), action)
 
 
 def _wait_for_turn(facts: MigrationFacts, run: Run, *, beside_backups: bool) -> MigrationPlan | None:

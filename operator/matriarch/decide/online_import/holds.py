@@ -10,7 +10,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.conditions import Condition
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.objects import status_of
+from matriarch.decide.verdict import Verdict
 
 Object = Mapping[str, Any]
 
@@ -24,22 +25,22 @@ def side_of(resource: Object, cluster: str) -> str | None:
 
 
 def is_finished(resource: Object) -> bool:
-    return (resource.get("status") or {}).get("phase") == "Finished"
+    return status_of(resource).get("phase") == "Finished"
 
 
 def hold(imports: Iterable[Object], cluster: str, *, only_if_closed: bool = False) -> Verdict | None:
     """Return why work on the cluster must wait, or None."""
     for resource in imports:
-        side, name, status = side_of(resource, cluster), resource["metadata"]["name"], resource.get("status") or {}
+        side, name, status = side_of(resource, cluster), resource["metadata"]["name"], status_of(resource)
         has_started = status.get("phase", "NotStarted") != "NotStarted"
         writable = status.get("writable") if has_started else "source"
         if side is None:
             continue
         if is_finished(resource):
             if writable not in (None, side):
-                return Verdict(Readiness.WORKING, HELD, f"Import {name} has closed {cluster}. Use its {writable}.")
+                return Verdict.working(HELD, f"Import {name} has closed {cluster}. Use its {writable}.")
         elif side != writable or (not only_if_closed and (has_started or resource["spec"].get("stage") != "Checked")):
-            return Verdict(Readiness.WORKING, HELD, f"Waiting until Import {name} is finished or deleted.")
+            return Verdict.working(HELD, f"Waiting until Import {name} is finished or deleted.")
     return None
 
 
@@ -60,7 +61,7 @@ def _rank(resource: Object) -> tuple[bool, str, str]:
 def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition]:
     """Repeat the state of the cluster's Import, because `matriarch status` and the dashboard read only the cluster."""
     for resource in sorted(imports, key=_rank):
-        stored = {each["type"]: each for each in (resource.get("status") or {}).get("conditions") or ()}
+        stored = {each["type"]: each for each in status_of(resource).get("conditions") or ()}
         if "Ready" in stored and hold([resource], cluster):
             ready, side = stored["Ready"], side_of(resource, cluster)
             message = f"This cluster is the {side} of Import {resource['metadata']['name']}. {ready['message']}"

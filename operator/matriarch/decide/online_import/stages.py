@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 RETRY = "matriarch.dev/retry"
 """The annotation whose new value repeats a refused step, or copies again after the slot was lost."""
@@ -93,11 +93,11 @@ def _towards_stage(facts: ImportFacts) -> ImportStep | Verdict:
     """No stage is ever skipped or implied."""
     pair = phase, stage = facts.phase, facts.stage
     if stage == "Checked" and facts.is_checked:
-        return Verdict(Readiness.READY, "Checked", "There is no obstacle. Set spec.stage to Following to start.")
+        return Verdict.ready("Checked", "There is no obstacle. Set spec.stage to Following to start.")
     if pair in _STEPS:
         return _STEPS[pair]
     if pair in _REACHED:
-        return Verdict(Readiness.READY, phase, _REACHED[pair])
+        return Verdict.ready(phase, _REACHED[pair])
     valid = " or ".join(then for now, then in (*_REACHED, *_STEPS) if now == phase)
     advice = f"Set spec.stage to {valid}, or delete the Import." if valid else "Delete the Import."
-    return Verdict(Readiness.STALLED, "InvalidStage", f"Stage {stage} cannot follow phase {phase}. {advice}")
+    return Verdict.stalled("InvalidStage", f"Stage {stage} cannot follow phase {phase}. {advice}")

@@ -7,7 +7,7 @@ from datetime import UTC
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Site
 from matriarch.decide.conditions import Condition
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 
 def assess(facts: ClusterSnapshot) -> Verdict | None:
@@ -21,7 +21,7 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
         progress = "; ".join(
             f"{i.name}: {describe(i)}" for i in facts.instances if i.agent is None or not i.agent.ready
         )
-        return Verdict(Readiness.WORKING, "Creating", progress or f"Cloning {facts.desired.source}.")
+        return Verdict.working("Creating", progress or f"Cloning {facts.desired.source}.")
     site = _site(facts)
     if not facts.desired.replica:
         return _promoting(site)
@@ -31,10 +31,10 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
         message = (
             f"The designated primary {facts.holder} is unavailable ({state}); another instance takes over after 15 s."
         )
-        return Verdict(Readiness.WORKING, "DesignatedPrimaryAway", message)
+        return Verdict.working("DesignatedPrimaryAway", message)
     if not site.streaming and not site.replays:
         message = f"No WAL is arriving from {facts.desired.source}: {site.problem or 'streaming is starting'}."
-        return Verdict(Readiness.WORKING, "SourceAway", message)
+        return Verdict.working("SourceAway", message)
     return None
 
 
@@ -79,24 +79,23 @@ def _replaying(facts: ClusterSnapshot, site: Site) -> str:
 
 
 def _site(facts: ClusterSnapshot) -> Site:
-    holder = facts.get(facts.holder) if facts.holder is not None else None
-    return (holder.agent.site if holder is not None and holder.agent is not None else None) or Site()
+    return (facts.primary_agent.site if facts.primary_agent else None) or Site()
 
 
 def _promoting(site: Site) -> Verdict:
     if site.promotion == "refuse":
-        return Verdict(Readiness.STALLED, "PromotionRefused", f"Not promoted: {site.message}.")
+        return Verdict.stalled("PromotionRefused", f"Not promoted: {site.message}.")
     message = (
         f"Promotion is pending: {site.message}." if site.message else "Promotion of the designated primary is pending."
     )
-    return Verdict(Readiness.WORKING, "Promoting", message)
+    return Verdict.working("Promoting", message)
 
 
 def _demoting(facts: ClusterSnapshot) -> Verdict:
     site = _site(facts)
     if site.promotion == "refuse":
-        return Verdict(Readiness.STALLED, "DemotionRefused", f"Not demoted: {site.message}.")
+        return Verdict.stalled("DemotionRefused", f"Not demoted: {site.message}.")
     message = f"{facts.holder} will stop, and this cluster will follow {facts.desired.source}."
     if site.message:
         message = f"Not demoted yet: {site.message}."
-    return Verdict(Readiness.WORKING, "Demoting", message)
+    return Verdict.working("Demoting", message)

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, Step, StepState
-from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.restore.steps import done, failed, in_progress, late
+from matriarch.decide.verdict import Verdict
 
 APPLICATION_WITHIN = timedelta(minutes=15)
 """How long the application's Pods may take to terminate. This exceeds any usual grace period."""
@@ -33,8 +33,6 @@ def refuses_clients(steps: Mapping[Step, StepState]) -> bool:
 def stop_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the selected workloads to zero, and wait until their Pods have terminated."""
     step = Step.STOP_APPLICATION
-    if (lost := target_lost(facts, step)) is not None:
-        return lost
     runs = tuple(w for w in facts.workloads if w.replicas > 0)
     ends = tuple(w for w in facts.workloads if w.stopped_by == facts.uid and w.there)
     if not runs and not ends:
@@ -46,7 +44,7 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
             f"{who} did not stop within {minutes} minutes. Nothing was changed, and the application is started again."
         )
         return failed(facts, step, "ApplicationDoesNotStop", message)
-    verdict = Verdict(Readiness.WORKING, "StoppingApplication", f"Waiting for {who} to stop.")
+    verdict = Verdict.working("StoppingApplication", f"Waiting for {who} to stop.")
     return in_progress(facts, step, verdict, scale=runs, again=POLL_INTERVAL)
 
 
@@ -57,8 +55,6 @@ def close(facts: RestoreFacts) -> RestorePlan:
     does not open one.
     """
     step = Step.CLOSE
-    if (lost := target_lost(facts, step)) is not None:
-        return lost
     if facts.skip_safety:  # a cluster that cannot be backed up may not answer, and no backup could miss a write
         return done(facts, step)
     verdict = _letting_in(facts)
@@ -85,7 +81,7 @@ def _letting_in(facts: RestoreFacts) -> Verdict | None:
         waits = (holder or facts.target_name,)
     if not waits:
         return None
-    return Verdict(Readiness.WORKING, "ClosingDoor", f"Waiting for {', '.join(waits)} to refuse clients.")
+    return Verdict.working("ClosingDoor", f"Waiting for {', '.join(waits)} to refuse clients.")
 
 
 def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
@@ -99,7 +95,7 @@ def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
         f"The agents of {', '.join(facts.unaware)} are too old to refuse clients during a Restore: update "
         "their Pods to the current image."
     )
-    return Verdict(Readiness.WORKING, "AgentsNotReady", message)
+    return Verdict.working("AgentsNotReady", message)
 
 
 def open_again(facts: RestoreFacts) -> RestorePlan:
@@ -112,7 +108,7 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     opened = found is not None and found.lets_in and not found.requested_by
     if opened or late(facts, GATE_TIMEOUT):
         return done(facts, Step.OPEN)
-    verdict = Verdict(Readiness.WORKING, "OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
+    verdict = Verdict.working("OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
     return in_progress(facts, Step.OPEN, verdict, again=POLL_INTERVAL)
 
 
@@ -121,7 +117,7 @@ def start_application(facts: RestoreFacts) -> RestorePlan:
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)
     if not stopped:
         return done(facts, Step.START_APPLICATION)
-    verdict = Verdict(Readiness.WORKING, "StartingApplication", "The application is being started again.")
+    verdict = Verdict.working("StartingApplication", "The application is being started again.")
     return in_progress(facts, Step.START_APPLICATION, verdict, start=True, again=POLL_INTERVAL)
 
 
@@ -133,4 +129,4 @@ def nothing_selected(facts: RestoreFacts) -> Verdict | None:
         f"inPlace.applicationSelector ({facts.selects}) matches no Deployment or StatefulSet in this namespace: "
         "correct it in a new Restore, or leave it out."
     )
-    return Verdict(Readiness.WORKING, "MissingApplication", message)
+    return Verdict.working("MissingApplication", message)

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Literal
 
+from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import CLOCK_SLACK, CronFacts, CronPlan, plan_cron
 from matriarch.decide.jobs import JobFacts, Result
 from matriarch.decide.verdict import Verdict
@@ -97,15 +97,6 @@ class FinishedDrill:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Restorable:
-    """The Restorable condition."""
-
-    status: Literal["True", "False", "Unknown"]
-    reason: str
-    message: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class DrillPlan:
     """What to write to the status first, and whether to then create the Job of a drill that was recorded earlier."""
 
@@ -118,7 +109,7 @@ class DrillPlan:
     next_run: datetime | None = None
     handled: str | None = None
     overdue: bool = False
-    restorable: Restorable | None = None
+    restorable: Condition | None = None
     requeue: timedelta | None = None
 
 
@@ -217,27 +208,27 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
 
 def _restorable(
     facts: DrillFacts, ended: FinishedDrill | None, next_run: datetime | None, *, overdue: bool, at_work: bool
-) -> Restorable | None:
+) -> Condition | None:
     last = facts.last
     if ended is not None:
         last = LastDrill(passed=ended.passed, backup=ended.backup or "", reason=ended.reason, message=ended.message)
     when = f"the next drill is at {next_run:%Y-%m-%dT%H:%M:%SZ}" if next_run else "no drill is planned"
     if last is not None and not last.passed:
         what = f"The drill of Backup {last.backup} failed" if last.backup else "The drill failed"
-        return Restorable(status="False", reason=last.reason, message=f"{what}: {last.message}")
+        return Condition("Restorable", "False", last.reason, f"{what}: {last.message}")
     if facts.asked and facts.refusal:
-        return Restorable(status="Unknown", reason="InvalidSchedule", message=f"spec.drill: {facts.refusal}")
+        return Condition("Restorable", "Unknown", "InvalidSchedule", f"spec.drill: {facts.refusal}")
     if overdue:
         was = f"{facts.fires.last:%Y-%m-%dT%H:%M:%SZ}"
-        return Restorable(
-            status="Unknown", reason="DrillOverdue", message=f"The drill that was due at {was} did not run; {when}."
+        return Condition(
+            "Restorable", "Unknown", "DrillOverdue", f"The drill that was due at {was} did not run; {when}."
         )
     if last is not None:
-        return Restorable(status="True", reason="DrillPassed", message=f"Backup {last.backup}: {last.message}")
+        return Condition("Restorable", "True", "DrillPassed", f"Backup {last.backup}: {last.message}")
     if at_work:
-        return Restorable(status="Unknown", reason="Drilling", message="The first drill is running.")
+        return Condition("Restorable", "Unknown", "Drilling", "The first drill is running.")
     if facts.asked:
-        return Restorable(status="Unknown", reason="NotDrilled", message=f"No drill has run yet; {when}.")
+        return Condition("Restorable", "Unknown", "NotDrilled", f"No drill has run yet; {when}.")
     return None
 
 

@@ -18,7 +18,7 @@ from matriarch.decide.restore.steps import (
     target_lost,
     unknown_outcome_message,
 )
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job
 
 STOP_WITHIN = timedelta(minutes=15)
@@ -37,17 +37,13 @@ def unchanged(facts: RestoreFacts) -> str:
 
 def stop(facts: RestoreFacts) -> RestorePlan:
     """Put a hold in the cluster's Lease, then wait until all instances have stopped."""
-    if (lost := target_lost(facts, Step.STOP)) is not None:
-        return lost
     hold, name = facts.hold, facts.target_name
     overdue = late(facts, STOP_WITHIN)
     if hold is None or not hold.system:
         if overdue:
             message = f"The Lease {name} is gone or cannot be read. {unchanged(facts)}"
             return failed(facts, Step.STOP, "LeaseUnreadable", message)
-        verdict = Verdict(
-            Readiness.WORKING, "LeaseUnreadable", f"Waiting for the Lease {name}, which cannot be read now."
-        )
+        verdict = Verdict.working("LeaseUnreadable", f"Waiting for the Lease {name}, which cannot be read now.")
         return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
     if hold.restore not in (None, facts.uid) and not hold.lost:
         message = f"Another Restore has suspended {name}. {unchanged(facts)}"
@@ -68,10 +64,8 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             if overdue:
                 message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
                 return failed(facts, Step.STOP, "AgentsNotReady", message)
-            return in_progress(
-                facts, Step.STOP, Verdict(Readiness.WORKING, "AgentsNotReady", message), again=POLL_INTERVAL
-            )
-        verdict = Verdict(Readiness.WORKING, "Stopping", f"DatabaseCluster {name} is being stopped.")
+            return in_progress(facts, Step.STOP, Verdict.working("AgentsNotReady", message), again=POLL_INTERVAL)
+        verdict = Verdict.working("Stopping", f"DatabaseCluster {name} is being stopped.")
         return in_progress(facts, Step.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
     if not facts.pods:
         return done(facts, Step.STOP)
@@ -82,7 +76,7 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             f"may still be writing. {unchanged(facts)}"
         )
         return failed(facts, Step.STOP, "InstancesDoNotStop", message)
-    verdict = Verdict(Readiness.WORKING, "Stopping", f"Waiting for {', '.join(facts.pods)} to stop.")
+    verdict = Verdict.working("Stopping", f"Waiting for {', '.join(facts.pods)} to stop.")
     return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
 
 
@@ -156,9 +150,7 @@ def start(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, Step.START, "TargetDeleted", message)
     assert target is not None
-    verdict = Verdict(
-        Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
-    )
+    verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return in_progress(facts, Step.START, verdict, lift=True, again=POLL_INTERVAL)
     if hold is not None and hold.system and hold.restore != facts.uid and hold.system != facts.system:

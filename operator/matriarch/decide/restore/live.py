@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, Step
-from matriarch.decide.restore.steps import failed, plan_job_step, stalled_verdict, target_lost
+from matriarch.decide.restore.steps import failed, plan_job_step, target_lost
 from matriarch.decide.verdict import Verdict
 
 
@@ -19,7 +19,7 @@ def is_live(spec: Mapping[str, object]) -> bool:
 
 def check_target(facts: RestoreFacts) -> Verdict | None:
     if facts.target is None or facts.target.deleting:
-        return stalled_verdict("MissingCluster", f"There is no DatabaseCluster {facts.target_name} to work in.")
+        return Verdict.stalled("MissingCluster", f"There is no DatabaseCluster {facts.target_name} to work in.")
     return None
 
 

@@ -17,7 +17,7 @@ from typing import Literal
 
 from matriarch.decide.restore.recovery_window import BaseBackup, begin_of, leads, reach, timeline_at
 from matriarch.decide.restore.wal_gaps import SETTLED
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 
@@ -177,7 +177,7 @@ def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) 
     if target.kind == "time" and datetime.fromisoformat(target.value) < max(begun, made.finished):
         return None
     left_at = format_lsn(fork.lsn)
-    return _no(
+    return Verdict.stalled(
         "TargetTooLate",
         f"This backup ended at {format_lsn(made.stop)} on timeline {made.timeline}, but timeline "
         f"{fork.timeline} forked from timeline {fork.parent} at {left_at}, so its commits cannot be replayed "
@@ -268,30 +268,28 @@ def _refusal(
     window += f"{format_lsn(found.end)} on timeline {found.timeline}"
     unsure = forks or lost is not None
     if gap and ((target.kind == "latest" and not (torn and not unsure)) or (unsure and target.kind in ("xid", "name"))):
-        return _no("WalMissing", f"{gap.strip()} For this backup, {window}: specify a time or an LSN within it.")
+        return Verdict.stalled(
+            "WalMissing", f"{gap.strip()} For this backup, {window}: specify a time or an LSN within it."
+        )
     if target.kind == "time":
         moment = datetime.fromisoformat(target.value)
         if moment < made.finished:
-            return _no(
+            return Verdict.stalled(
                 "TargetTooEarly",
                 f"{_at(moment)} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
         if moment > found.until:
-            return _no("TargetTooLate", f"{_at(moment)} is after the newest archived WAL: {window}.{gap}")
+            return Verdict.stalled("TargetTooLate", f"{_at(moment)} is after the newest archived WAL: {window}.{gap}")
     if target.kind == "lsn":
         lsn = parse_lsn(target.value)
         if lsn < made.stop:
-            return _no(
+            return Verdict.stalled(
                 "TargetTooEarly",
                 f"{target.value} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
         if lsn > found.end:
-            return _no("TargetTooLate", f"{target.value} is after the newest archived WAL: {window}.{gap}")
+            return Verdict.stalled("TargetTooLate", f"{target.value} is after the newest archived WAL: {window}.{gap}")
     return None
-
-
-def _no(reason: str, message: str) -> Verdict:
-    return Verdict(Readiness.STALLED, reason, message)
 
 
 def _at(time: datetime) -> str:

@@ -42,14 +42,14 @@ from matriarch.decide.restore.steps import (
     in_progress,
     late,
     plan_job_step,
-    stalled_verdict,
     suspect,
     target_lost,
-    wait,
 )
 from matriarch.decide.sqlite import restore as sqlite_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
+
+_NEED_TARGET = (Step.READY, Step.STOP_APPLICATION, Step.CLOSE, Step.SAFETY, Step.RESTORE, Step.PREPARE, Step.STOP)
 
 
 def plan_restore(facts: RestoreFacts) -> RestorePlan:
@@ -61,6 +61,8 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
         return failed(facts, step, "Refused", f"Step {step} was refused: {facts.refused}")
     if step is not None and facts.sqlite is not None and (plan := sqlite_restore.plan_step(facts, facts.sqlite, step)):
         return plan
+    if step is not None and step in _NEED_TARGET and (lost := target_lost(facts, step)):
+        return lost
     match step:
         case None:
             return complete(facts)
@@ -122,37 +124,37 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
     """Return a problem that waiting cannot fix, or None. Nothing has been changed at this point."""
     name = facts.target_name
     if facts.rival is not None and not facts.rival_gives_way:
-        return stalled_verdict(
+        return Verdict.stalled(
             "AnotherRestore",
             f"Restore {facts.rival} into {name} has not finished. Create a new Restore afterwards if you "
             "still need one.",
         )
     if facts.later is not None and facts.source is not None and facts.source.reason == "MissingBackup":
-        return stalled_verdict(
+        return Verdict.stalled(
             "AnotherRestore",
             f"{facts.source.message} The newer Restore {facts.later} into {name} supersedes this one.",
         )
     if facts.mode.in_place:
         if facts.confirmation != name:
-            return stalled_verdict(
+            return Verdict.stalled(
                 "NotConfirmed",
                 f"inPlace.confirm must be {name!r}, the cluster whose data is replaced. Nothing was changed; "
                 "create a new Restore with that value.",
             )
         if facts.target is not None and facts.target.deleting:
-            return stalled_verdict("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
+            return Verdict.stalled("TargetDeleted", f"DatabaseCluster {name} is being deleted.")
         return None
     if facts.mode.is_live:
         return live.check_target(facts)
     if facts.target is not None:
-        return stalled_verdict(
+        return Verdict.stalled(
             "TargetExists",
             f"DatabaseCluster {name} already exists. Restore into a new name, or set inPlace.confirm: {name} to "
             "replace its data. A PostgreSQL cluster that is recreated from Git can restore itself with "
             "spec.bootstrap.fromStore.",
         )
     if facts.leftover is not None:
-        return stalled_verdict(
+        return Verdict.stalled(
             "TargetHasData",
             f"{facts.leftover} remains from an earlier cluster {name}. Restore into another name, or delete "
             "it if its data is no longer needed.",
@@ -165,10 +167,12 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     if (verdict := facts.source or facts.other_version) is not None:
         return verdict
     if facts.rival is not None:
-        return wait("AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing.")
+        return Verdict.working(
+            "AnotherRestore", f"Waiting for Restore {facts.rival} to give way, because its backup is missing."
+        )
     # An incomplete Backup has no method yet. A SQLite restore keeps the replaced file.
     if facts.skip_safety and facts.mode is Mode.IN_PLACE and facts.sqlite is None:
-        return stalled_verdict(
+        return Verdict.stalled(
             "SafetyBackupNeeded",
             "A logical restore replaces databases only after a safety backup. Nothing was changed; create a "
             "new Restore without inPlace.skipSafetyBackup.",
@@ -176,14 +180,14 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
     if (verdict := check_dependencies(facts.needs)) is not None:
         return verdict
     if facts.mode.is_live and facts.target is not None and not facts.target.ready:
-        return wait("ClusterNotReady", f"Waiting for DatabaseCluster {facts.target_name} to accept writes.")
+        return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {facts.target_name} to accept writes.")
     if facts.mode.in_place:
         if facts.target is None:
-            return wait(
+            return Verdict.working(
                 "MissingCluster", f"There is no DatabaseCluster {facts.target_name}: omit inPlace to create one."
             )
         if not facts.target.ready and not facts.skip_safety:
-            return _queued(facts) or wait(
+            return _queued(facts) or Verdict.working(
                 "ClusterNotReady",
                 f"DatabaseCluster {facts.target_name} must accept writes before the restore can start.",
             )
@@ -221,9 +225,7 @@ def _verify(facts: RestoreFacts) -> RestorePlan:
 
 def _create(facts: RestoreFacts) -> RestorePlan:
     if facts.target is None:
-        verdict = Verdict(
-            Readiness.WORKING, "CreatingCluster", f"DatabaseCluster {facts.target_name} is being created."
-        )
+        verdict = Verdict.working("CreatingCluster", f"DatabaseCluster {facts.target_name} is being created.")
         return in_progress(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
     if facts.target.made_by != facts.uid:
         return failed(
@@ -237,12 +239,10 @@ def _create(facts: RestoreFacts) -> RestorePlan:
 
 
 def _ready(facts: RestoreFacts) -> RestorePlan:
-    if (lost := target_lost(facts, Step.READY)) is not None:
-        return lost
     assert facts.target is not None
     if facts.target.ready:
         return done(facts, Step.READY)
-    if facts.step_started is not None and facts.now - facts.step_started > READY_WITHIN:
+    if late(facts, READY_WITHIN):
         return failed(
             facts,
             Step.READY,
@@ -251,15 +251,12 @@ def _ready(facts: RestoreFacts) -> RestorePlan:
             f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. "
             "It is empty: delete it and create a new Restore.",
         )
-    verdict = Verdict(Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
+    verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
     return in_progress(facts, Step.READY, verdict, again=timedelta(seconds=5))
 
 
 def _safety(facts: RestoreFacts) -> RestorePlan:
-    if (lost := target_lost(facts, Step.SAFETY)) is not None:
-        return lost
-    verdict = Verdict(
-        Readiness.WORKING,
+    verdict = Verdict.working(
         "SafetyBackup",
         f"Taking Backup {facts.safety_name} of the data that will be replaced.",
     )
@@ -290,8 +287,6 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
 
 
 def _prepare(facts: RestoreFacts) -> RestorePlan:
-    if (lost := target_lost(facts, Step.PREPARE)) is not None:
-        return lost
     hold, name = facts.hold, facts.target_name
     if hold is not None and hold.restore != facts.uid:
         message = (
@@ -301,7 +296,7 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
         return failed(facts, Step.PREPARE, "TargetHasData", message)
     if hold is not None and hold.volume:
         return done(facts, Step.PREPARE)
-    if facts.step_started is not None and facts.now - facts.step_started > READY_WITHIN:
+    if late(facts, READY_WITHIN):
         return failed(
             facts,
             Step.PREPARE,
@@ -310,7 +305,7 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
             f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. "
             f"{_held(facts)}",
         )
-    verdict = Verdict(Readiness.WORKING, "WaitingForVolume", f"The first volume of {name} is being created.")
+    verdict = Verdict.working("WaitingForVolume", f"The first volume of {name} is being created.")
     return in_progress(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
 
 
@@ -319,9 +314,7 @@ def _start(facts: RestoreFacts) -> RestorePlan:
         return lost
     hold, name, target = facts.hold, facts.target_name, facts.target
     assert target is not None
-    verdict = Verdict(
-        Readiness.WORKING, "WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data."
-    )
+    verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return in_progress(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
     if target.ready and target.system == facts.system:
@@ -351,8 +344,6 @@ def _held(facts: RestoreFacts) -> str:
 
 
 def _restore(facts: RestoreFacts) -> RestorePlan:
-    if (lost := target_lost(facts, Step.RESTORE)) is not None:
-        return lost
     if facts.mode is Mode.RECOVER:
         return plan_job_step(facts, Step.RESTORE, "recovery", after=_held(facts), repeatable=True)
     if facts.mode is Mode.REPLACE:

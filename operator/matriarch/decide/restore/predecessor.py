@@ -18,7 +18,7 @@ from typing import Literal
 
 from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.common.progress import size
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 Method = Literal["logical", "physical"]
 
@@ -189,7 +189,7 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
     listed = "; ".join(str(choice.candidate) for choice in sorted(found, key=lambda c: c.candidate.replaced))
     if requested is not None and not (found := [choice for choice in found if choice.candidate.folder == requested]):
         message = f"No store has the folder {requested}: correct spec.bootstrap.fromFolder. Found: {listed or 'none'}."
-        return _stop("PredecessorNotFound", message)
+        return Verdict.stalled("PredecessorNotFound", message)
     if len(found) > 1:
         message = f"Several earlier clusters had this name. Set spec.bootstrap.fromFolder to one of: {listed}."
         if requested != request.folder:
@@ -199,12 +199,12 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
                 " A folder is restored to its end, including what an in-place restore undid. For an earlier point, "
                 "delete this DatabaseCluster and create a Restore with source.store and a recoveryTarget."
             )
-        return _stop("SeveralPredecessors", message)
+        return Verdict.stalled("SeveralPredecessors", message)
     if not found:
         if not request.required and not skipped:
             return None
         message = "No store has a backup of a cluster with this name and namespace: check the bucket and the prefix."
-        return _stop("PredecessorNotFound", f"{message} {_TO_START_EMPTY}")
+        return Verdict.stalled("PredecessorNotFound", f"{message} {_TO_START_EMPTY}")
     warning = f"Writes to {', '.join(skipped)} are lost: it ended before its first backup." if skipped else ""
     candidate = found[0].candidate
     if (obstacle := _obstacle(candidate, request)) is not None:
@@ -215,7 +215,7 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
             if request.folder == candidate.folder:  # an earlier cluster has used this confirmation
                 advice = "delete this DatabaseCluster and create a Restore with source.store.backupId"
             message = f"Cannot restore all of {candidate}. To accept the loss, {advice}."
-            return _stop("LastBackupUnrestorable", message)
+            return Verdict.stalled("LastBackupUnrestorable", message)
         warning = f"The writes after {candidate.until} are lost. {warning}".strip()
     if candidate.replaced:
         warning = f"{warning} Writes after the in-place restore or major upgrade that replaced it are lost.".strip()
@@ -224,21 +224,17 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
 
 def _obstacle(candidate: Candidate, request: BootstrapRequest) -> Verdict | None:
     if candidate.problem:
-        return _stop(candidate.reason, f"Cannot restore {candidate}: {candidate.problem}")
+        return Verdict.stalled(candidate.reason, f"Cannot restore {candidate}: {candidate.problem}")
     if candidate.method is None:
         message = f"Cannot restore {candidate}. Inspect the folder with `matriarch verify`. {_TO_START_EMPTY}"
-        return _stop("BackupNotFound", message)
+        return Verdict.stalled("BackupNotFound", message)
     physical = candidate.method == "physical"
     if candidate.major > request.major or (physical and candidate.major != request.major):
         message = (
             f"{candidate} is from PostgreSQL {candidate.major}. Delete this DatabaseCluster, which has no data yet, "
             "and create it with that spec.version."
         )
-        return _stop("VersionUnsupported", message)
+        return Verdict.stalled("VersionUnsupported", message)
     if physical and candidate.size > request.volume_bytes:
-        return _stop("TargetTooSmall", f"{candidate} does not fit on the volumes: raise spec.storage.size.")
+        return Verdict.stalled("TargetTooSmall", f"{candidate} does not fit on the volumes: raise spec.storage.size.")
     return None
-
-
-def _stop(reason: str, message: str) -> Verdict:
-    return Verdict(Readiness.STALLED, reason, message)

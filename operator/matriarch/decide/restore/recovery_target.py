@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 SETTLED = timedelta(seconds=3)
 """The margin after the target time. A commit gets its timestamp before its record is written."""
@@ -33,4 +33,4 @@ def wait_for(moment: datetime, now: datetime, patience: timedelta = PATIENCE) ->
     if moment > now or now - moment > patience:
         return None
     message = f"Waiting for the WAL up to {moment.isoformat()} to be archived."
-    return Verdict(Readiness.WORKING, "WaitingForWal", message)
+    return Verdict.working("WaitingForWal", message)

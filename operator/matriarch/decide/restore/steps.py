@@ -8,7 +8,7 @@ from datetime import timedelta
 from matriarch.common.reasons import Reason
 from matriarch.decide.jobs import MAX_JOBS, REQUEUE_DELAY, Phase
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState, Workload
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
 READY_WITHIN = timedelta(minutes=30)
@@ -49,7 +49,7 @@ def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, rep
     """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
     work, job = facts.work, facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
-    working = Verdict(Readiness.WORKING, reason, f"The {what} Job is running.")
+    working = Verdict.working(reason, f"The {what} Job is running.")
     if work.result is not None and work.result.ok and work.noted:
         return done(facts, step)
     if not work.noted:
@@ -63,9 +63,7 @@ def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, rep
     awaited = await_job(job, work.result, what, facts.now, start_within=None)
     if job is None or (awaited.state is WaitState.SUCCEEDED and work.result is None):
         if repeatable and work.made < MAX_JOBS:
-            retry = Verdict(
-                Readiness.WORKING, "Retrying", f"The {what} Job is gone without a result and is being recreated."
-            )
+            retry = Verdict.working("Retrying", f"The {what} Job is gone without a result and is being recreated.")
             return in_progress(facts, step, retry, jobs_made=work.made + 1, again=SOON)
         if not repeatable and job is not None:
             return done(facts, step)  # the Job succeeded, and only the counts from its comparison are lost
@@ -126,11 +124,7 @@ def complete(facts: RestoreFacts) -> RestorePlan:
             )
     return RestorePlan(
         phase=Phase.COMPLETE,
-        verdict=Verdict(
-            Readiness.READY,
-            "Complete",
-            message,
-        ),
+        verdict=Verdict.ready("Complete", message),
         steps=facts.steps,
         finished=True,
     )
@@ -145,7 +139,7 @@ def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark
         return complete(replace(facts, steps=steps))
     return RestorePlan(
         phase=Phase.RUNNING,
-        verdict=Verdict(Readiness.WORKING, "Running", f"Step {step} is done; starting step {following}."),
+        verdict=Verdict.working("Running", f"Step {step} is done; starting step {following}."),
         steps=steps,
         step=following,
         remark=remark,
@@ -196,7 +190,7 @@ def in_progress(
 def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> RestorePlan:
     return RestorePlan(
         phase=Phase.FAILED,
-        verdict=Verdict(Readiness.STALLED, reason, message),
+        verdict=Verdict.stalled(reason, message),
         steps={**facts.steps, step: StepState.FAILED},
         step=step,
         message=message,
@@ -205,11 +199,3 @@ def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> Restor
         job_noted=facts.work.noted,
         finished=True,
     )
-
-
-def stalled_verdict(reason: str, message: str) -> Verdict:
-    return Verdict(Readiness.STALLED, reason, message)
-
-
-def wait(reason: str, message: str) -> Verdict:
-    return Verdict(Readiness.WORKING, reason, message)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from matriarch.decide.objects import annotations_of, has_ended, labels_of
 from matriarch.decide.security.facts import Object
 
 ROW_SECURITY = "matriarch.dev/row-security"
@@ -19,7 +20,7 @@ def pods_without_reset(cluster: Object, pods: Iterable[Object]) -> list[str]:
     return sorted(
         pod["metadata"]["name"]
         for pod in pods
-        if "matriarch.dev/pooler-of" in (pod["metadata"].get("labels") or {})
-        and RESETS_SESSIONS not in (pod["metadata"].get("annotations") or {})
-        and (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed")
+        if "matriarch.dev/pooler-of" in labels_of(pod)
+        and RESETS_SESSIONS not in annotations_of(pod)
+        and not has_ended(pod)
     )

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 
 from matriarch.decide.cluster.dependants import protection_fault
 from matriarch.decide.database.libraries import PRELOADED_FOR, decode_uses, runs_superuser_jobs
+from matriarch.decide.objects import annotations_of, status_of
 from matriarch.decide.security.facts import Object, SecurityFacts
 from matriarch.decide.security.network import network_findings
 from matriarch.reports.audit import Audit
@@ -86,7 +87,7 @@ def _unencrypted_backups(facts: SecurityFacts) -> Iterator[Finding]:
         title = f"The changes that {cluster} ships with Litestream are not encrypted"
         fix = "Encrypt the bucket and restrict access to it, or remove spec.backup.shipping."
         yield Finding("unencrypted-shipping", "warning", cluster, title, fix)
-    plain = [each["metadata"]["name"] for each in facts.backups if (each.get("status") or {}).get("encrypted") is False]
+    plain = [each["metadata"]["name"] for each in facts.backups if status_of(each).get("encrypted") is False]
     if plain:
         yield Finding(
             "unencrypted-backups",
@@ -125,7 +126,7 @@ def _last_written(metadata: Object) -> datetime:
 def _superuser_jobs(facts: SecurityFacts) -> Iterator[Finding]:
     name, spec = facts.cluster["metadata"]["name"], facts.cluster["spec"]
     extensions = {each["name"] for database in facts.databases for each in database["spec"].get("extensions") or ()}
-    installed = decode_uses((facts.cluster["metadata"].get("annotations") or {}).get(PRELOADED_FOR))
+    installed = decode_uses(annotations_of(facts.cluster).get(PRELOADED_FOR))
     extensions |= {use.extension for use in installed}
     default = runs_superuser_jobs(installed, superuser_access=bool(spec.get("superuserAccess")))
     setting = (spec.get("parameters") or {}).get("cron.enable_superuser_jobs", default)
@@ -159,12 +160,12 @@ def _outdated_image(facts: SecurityFacts) -> Iterator[Finding]:
             "Rebuild the image for each minor release of PostgreSQL, or remove spec.image.",
             {"image": pinned, "operatorImage": facts.operator_image},
         )
-    effective = (facts.cluster.get("status") or {}).get("effective") or {}
+    effective = status_of(facts.cluster).get("effective") or {}
     desired = pinned or facts.operator_image or effective.get("image")
     behind = [
         pod["metadata"]["name"]
         for pod in facts.pods
-        if (pod["metadata"].get("annotations") or {}).get("matriarch.dev/image", desired) != desired
+        if annotations_of(pod).get("matriarch.dev/image", desired) != desired
     ]
     if desired and behind:
         yield Finding(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 
 def is_sqlite_backup(file_name: str | None) -> bool:
@@ -21,4 +21,4 @@ def unsupported_option(method: str | None, form: str | None) -> Verdict | None:
     else:
         return None
     message = f"{option} does not apply to engine sqlite, because every backup is a copy of the whole file: remove it."
-    return Verdict(Readiness.STALLED, "UnsupportedByEngine", message)
+    return Verdict.stalled("UnsupportedByEngine", message)

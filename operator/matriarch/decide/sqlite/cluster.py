@@ -77,11 +77,11 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
     claim, pod = facts.claim, facts.pod
     stoppable = pod is not None and not pod.terminating
     if facts.awaits_volume and storage_class.has_wrong_class(claim, pod, facts.storage_class):
-        verdict = Verdict(Readiness.WORKING, "Creating", "Recreating the PVC with the corrected storage class.")
+        verdict = Verdict.working("Creating", "Recreating the PVC with the corrected storage class.")
         why = "the storage class was corrected"
         return SqlitePlan(verdict=verdict, discard_claim=True, delete_pod=stoppable, why_deleted=why)
     if facts.hibernates:
-        stopping = Verdict(Readiness.WORKING, "Hibernating", f"Stopping {facts.instance}.")
+        stopping = Verdict.working("Hibernating", f"Stopping {facts.instance}.")
         return SqlitePlan(
             verdict=hibernation.HIBERNATED if pod is None else stopping,
             create_claim=claim is None,
@@ -93,9 +93,9 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
     verdict = availability(facts)
     if verdict.standing is Readiness.READY:
         if replace_pod:
-            verdict = Verdict(Readiness.WORKING, "RollingUpdate", f"Pod {facts.instance} is being replaced.")
+            verdict = Verdict.working("RollingUpdate", f"Pod {facts.instance} is being replaced.")
         elif facts.awaits_restore:
-            verdict = Verdict(Readiness.WORKING, "Restoring", "Waiting for the Restore that created this cluster.")
+            verdict = Verdict.working("Restoring", "Waiting for the Restore that created this cluster.")
         else:
             verdict = _growing(facts) or verdict
     return SqlitePlan(
@@ -117,28 +117,28 @@ def is_pod_ready(facts: SqliteFacts) -> bool:
 def _obstacle(facts: SqliteFacts) -> Verdict | None:
     name, claim = facts.instance, facts.claim
     if facts.refusals:
-        return Verdict(Readiness.STALLED, "InvalidSpec", "; ".join(facts.refusals))
+        return Verdict.stalled("InvalidSpec", "; ".join(facts.refusals))
     if facts.taken:
         message = (
             f"The cluster needs the names of {', '.join(facts.taken)}, which do not belong to it. Delete them, or "
             "give the cluster another name."
         )
-        return Verdict(Readiness.STALLED, "NameTaken", message)
+        return Verdict.stalled("NameTaken", message)
     if claim is None and facts.established:
         message = (
             f"PVC {name} no longer exists. Restore a backup into a new cluster, or delete this DatabaseCluster and "
             "restore into its name."
         )
-        return Verdict(Readiness.STALLED, "DataMissing", message)
+        return Verdict.stalled("DataMissing", message)
     if claim is not None and claim.terminating and facts.established:
         message = (
             f"PVC {name} is being deleted, and disappears with the last Pod that mounts it. No backup Job can start: "
             f"stop writing and copy the database out of Pod {name} now."
         )
-        return Verdict(Readiness.STALLED, "VolumeBeingDeleted", message)
+        return Verdict.stalled("VolumeBeingDeleted", message)
     if claim is not None and claim.terminating:
         message = f"PVC {name} of an earlier cluster is being deleted. It stays until no Pod mounts it."
-        return Verdict(Readiness.WORKING, "Erasing", message)
+        return Verdict.working("Erasing", message)
     return None
 
 
@@ -147,14 +147,14 @@ def availability(facts: SqliteFacts) -> Verdict:
     report, pod = facts.report, facts.pod
     if report is not None and report.free_bytes < FULL_BELOW:
         message = f"The volume {facts.instance} is full, so writes fail. Raise spec.storage.size."
-        return _growing(facts) or Verdict(Readiness.STALLED, "VolumeFull", message)
+        return _growing(facts) or Verdict.stalled("VolumeFull", message)
     if report is not None and report.fault is not None:
-        return Verdict(Readiness.STALLED, report.fault.reason, report.fault.message)
+        return Verdict.stalled(report.fault.reason, report.fault.message)
     if is_pod_ready(facts):
-        return Verdict(Readiness.READY, "AllInstancesReady", f"The database on {facts.instance} is healthy.")
+        return Verdict.ready("AllInstancesReady", f"The database on {facts.instance} is healthy.")
     cause = f": {pod.waiting.rstrip('.')}" if pod is not None and pod.waiting else ""
     reason = "Starting" if facts.established else "Creating"
-    return Verdict(Readiness.WORKING, reason, f"Pod {facts.instance} is not ready{cause}.")
+    return Verdict.working(reason, f"Pod {facts.instance} is not ready{cause}.")
 
 
 def _growing(facts: SqliteFacts) -> Verdict | None:
@@ -163,7 +163,7 @@ def _growing(facts: SqliteFacts) -> Verdict | None:
         return None
     progress = f" ({claim.resizing})" if claim.resizing else ""
     message = f"The volume {facts.instance} is growing to {size_text(facts.storage_bytes)}{progress}."
-    return Verdict(Readiness.WORKING, "VolumeGrowing", message)
+    return Verdict.working("VolumeGrowing", message)
 
 
 def not_grown(facts: SqliteFacts, error: str) -> Verdict:
@@ -173,7 +173,7 @@ def not_grown(facts: SqliteFacts, error: str) -> Verdict:
         f"spec.storage.size: the volume {facts.instance} cannot grow to {size_text(facts.storage_bytes)} "
         f"({error.rstrip('.')}). Set it back to {size_text(facts.claim.requested)}, or allow the expansion."
     )
-    return Verdict(Readiness.STALLED, "VolumeNotGrown", message)
+    return Verdict.stalled("VolumeNotGrown", message)
 
 
 def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:

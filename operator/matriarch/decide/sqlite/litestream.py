@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from matriarch.decide.conditions import Condition
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 
 CONDITION = "Shipping"
 _GRACE = timedelta(minutes=1)  # for uploads, and for the pause during an in-place restore
@@ -74,4 +74,4 @@ def wait_for_shipping(facts: ShippingFacts, target: datetime, created: datetime,
         return None
     if target > now or (facts.shipped_until is not None and facts.shipped_until >= target):
         return None
-    return Verdict(Readiness.WORKING, "WaitingForShipping", "The source cluster has yet to ship its latest changes.")
+    return Verdict.working("WaitingForShipping", "The source cluster has yet to ship its latest changes.")

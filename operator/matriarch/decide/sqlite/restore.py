@@ -12,7 +12,8 @@ from datetime import timedelta
 from matriarch.common.progress import size
 from matriarch.decide.restore.application import GATE_TIMEOUT, POLL_INTERVAL
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, SqliteRestoreFacts, Step
-from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost, wait
+from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost
+from matriarch.decide.verdict import Verdict
 
 _UNCHANGED = "Nothing was changed."
 
@@ -51,5 +52,5 @@ def _wait_until_unused(facts: RestoreFacts, sqlite: SqliteRestoreFacts) -> Resto
             f"{_UNCHANGED} Stop these Pods, or select their workloads with inPlace.applicationSelector."
         )
         return failed(facts, Step.CLOSE, "DatabaseInUse", message)
-    verdict = wait("DatabaseInUse", f"Waiting for the Pods that mount the volume to stop: {pods}.")
+    verdict = Verdict.working("DatabaseInUse", f"Waiting for the Pods that mount the volume to stop: {pods}.")
     return in_progress(facts, Step.CLOSE, verdict, again=POLL_INTERVAL)

@@ -38,9 +38,9 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
     if facts.hibernate and all(member.verdict.reason != "HibernationPending" for member in facts.members):
         stopped = all(member.verdict.reason == "Hibernated" for member in facts.members)
         verdict = (
-            Verdict(Readiness.READY, "Hibernated", "All members are stopped, and their data is kept.")
+            Verdict.ready("Hibernated", "All members are stopped, and their data is kept.")
             if stopped
-            else Verdict(Readiness.WORKING, "Hibernating", "Stopping the members.")
+            else Verdict.working("Hibernating", "Stopping the members.")
         )
         return verdict, hibernation_conditions(verdict, stopped=stopped)
     verdict = _verdict(facts)
@@ -63,13 +63,13 @@ def _verdict(facts: TopologyFacts) -> Verdict:
         return stalled
     if facts.operation in _CHANGES:
         details = [facts.progress or "An operation is in progress.", *(issue.message for issue in issues[:1])]
-        return Verdict(Readiness.WORKING, _CHANGES[facts.operation], " ".join(details))
+        return Verdict.working(_CHANGES[facts.operation], " ".join(details))
     if issues:
         return issues[0]
     if member := next((m for m in facts.members if m.state != "Active"), None):
         reason = "Joining" if member.state == "Joining" else "Leaving"
-        return Verdict(Readiness.WORKING, reason, f"Member {member.cluster} is {reason.lower()}.")
-    return Verdict(Readiness.READY, "MembersReady", f"All {len(facts.members)} members are ready.")
+        return Verdict.working(reason, f"Member {member.cluster} is {reason.lower()}.")
+    return Verdict.ready("MembersReady", f"All {len(facts.members)} members are ready.")
 
 
 def _available(facts: TopologyFacts, verdict: Verdict) -> Condition:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from matriarch.decide.objects import without_none
+
 Status = Mapping[str, Any]
 
 _SLOWEST = ("downloadSeconds", "replaySeconds", "checkSeconds", "rtoSeconds", "rpoSeconds")
@@ -23,7 +25,7 @@ def drill_state(copies: Mapping[str, Status]) -> dict[str, Any]:
         "nextRun": min((state["nextRun"] for state in states if "nextRun" in state), default=None),
         "lastRun": max((state["lastRun"] for state in states if "lastRun" in state), default=None),
     }
-    return {key: value for key, value in found.items() if value is not None}
+    return without_none(found)
 
 
 def drill_record(copies: Mapping[str, Status]) -> dict[str, Any] | None:

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from matriarch.common.units import quantity
-from matriarch.resources.jobs.job import CONTAINER, FINAL_EXIT_CODES, JobTemplate, job, job_resources, labels
-
-Object = dict[str, Any]
+from matriarch.resources.blueprint import Object
+from matriarch.resources.containers import mount_volume
+from matriarch.resources.jobs.job import JobTemplate, job, job_resources, labels
 
 FOLDER = "/var/lib/matriarch-drill"
 RETRIES = 2
@@ -54,15 +53,14 @@ class DrillJobTemplate:
 
 def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     """Build the Job to create. Its Pod template is never changed afterwards."""
-    made = job(
-        replace(template, account=None, priority_class=None)
-    )  # a drill can wait, and must not preempt other Pods
+    # A drill can wait, and must not preempt other Pods.
+    made = job(replace(template, account=None, priority_class=None))
     spec = made["spec"]
     spec["backoffLimit"] = RETRIES
     spec["activeDeadlineSeconds"] = drill.timeout + START_WITHIN
     spec["ttlSecondsAfterFinished"] = KEPT
-    final = {"containerName": CONTAINER, "operator": "In", "values": list(FINAL_EXIT_CODES)}
-    spec["podFailurePolicy"] = {"rules": [{"action": "FailJob", "onExitCodes": final}]}
+    policy = spec["podFailurePolicy"]
+    policy["rules"] = [rule for rule in policy["rules"] if rule["action"] != "Ignore"]
     pod = spec["template"]["spec"]
     container = pod["containers"][0]
     container["resources"] = job_resources(
@@ -70,8 +68,7 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     )
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
-    container["volumeMounts"].append({"name": "drill", "mountPath": FOLDER})
-    pod["volumes"].append({"name": "drill", **_volume(template, drill.volume)})
+    mount_volume(pod, {"name": "drill", **_volume(template, drill.volume)}, FOLDER)
     return made
 
 

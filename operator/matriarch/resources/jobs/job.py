@@ -16,13 +16,18 @@ from typing import Any
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.units import quantity
+from matriarch.decide.objects import owner_references
 from matriarch.resources import litestream, names, sqlite
-from matriarch.resources.containers import environment, override_resources, with_quota_limits
+from matriarch.resources.blueprint import Object
+from matriarch.resources.containers import (
+    container_security,
+    environment,
+    override_resources,
+    pod_security,
+    with_quota_limits,
+)
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import USER
-from matriarch.resources.store_secrets import SecretFiles
-
-Object = dict[str, Any]
+from matriarch.resources.store_secrets import SecretFiles, projected_volume
 
 CONTAINER = "backup"
 TLS_PATH = "/etc/matriarch/tls"
@@ -165,7 +170,7 @@ def job(template: JobTemplate) -> Object:
             "name": template.name,
             "namespace": template.namespace,
             "labels": labels(template.cluster, template.purpose),
-            "ownerReferences": [_owner(template.owner)],
+            "ownerReferences": owner_references(template.owner),
         },
         "spec": spec,
     }
@@ -221,32 +226,13 @@ def labels(cluster: str, purpose: str) -> dict[str, str]:
     }
 
 
-def _owner(owner: Mapping[str, Any]) -> Object:
-    metadata = owner["metadata"]
-    return {
-        "apiVersion": owner["apiVersion"],
-        "kind": owner["kind"],
-        "name": metadata["name"],
-        "uid": metadata["uid"],
-        "controller": True,
-        "blockOwnerDeletion": False,
-    }
-
-
 def _pod(template: JobTemplate) -> Object:
     pod: Object = {
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": GRACE,
         "enableServiceLinks": False,
         "automountServiceAccountToken": template.account is not None,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
+        "securityContext": pod_security(has_data=True),
         "containers": [_container(template)],
         "volumes": _volumes(template),
     }
@@ -320,11 +306,7 @@ def _container(template: JobTemplate) -> Object:
         "command": list(template.command),
         "env": env,
         "resources": job_resources(template, resources),
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
+        "securityContext": container_security(),
         "terminationMessagePolicy": "File",
         "volumeMounts": mounts,
     }
@@ -335,8 +317,7 @@ def _volumes(template: JobTemplate) -> list[Object]:
     if template.tls is not None:
         volumes.append({"name": "tls", "secret": {"secretName": template.tls, "defaultMode": 0o440}})
     if template.keys:
-        sources = [_files(files) for files in template.keys]
-        volumes.append({"name": "key", "projected": {"defaultMode": 0o440, "sources": sources}})
+        volumes.append(projected_volume("key", template.keys))
     volumes += store_volumes(template.store, template.claim)
     if template.member is not None:
         volumes.append({"name": "member", "persistentVolumeClaim": {"claimName": template.member, "readOnly": True}})
@@ -349,8 +330,7 @@ def store_volumes(secrets: tuple[SecretFiles, ...], claim: str | None) -> list[O
     """Return the volumes for a store's credentials, and for the PVC of a local store."""
     volumes: list[Object] = []
     if secrets:
-        sources = [_files(files) for files in secrets]
-        volumes.append({"name": "store", "projected": {"defaultMode": 0o440, "sources": sources}})
+        volumes.append(projected_volume("store", secrets))
     if claim is not None:
         volumes.append({"name": "backups", "persistentVolumeClaim": {"claimName": claim}})
     return volumes
@@ -368,13 +348,3 @@ def store_mounts(secrets: tuple[SecretFiles, ...], claim: str | None) -> list[Ob
 def claim_label(claim: str | None) -> dict[str, str]:
     """Return the label that identifies a local store's PVC. It is a hash, because a PVC name can be too long."""
     return {names.VOLUME_LABEL: hashlib.sha256(claim.encode()).hexdigest()[:16]} if claim is not None else {}
-
-
-def _files(files: SecretFiles) -> Object:
-    source: Object = {
-        "name": files.secret,
-        "items": [{"key": key, "path": path} for key, path in sorted(files.files.items())],
-    }
-    if files.optional:
-        source["optional"] = True
-    return {"secret": source}

@@ -18,9 +18,8 @@ from matriarch.common.migration_paths import (
     SUPERUSER_FOLDER,
     TOOL_LOGIN_FOLDER,
 )
-from matriarch.resources.containers import override_resources
-
-Object = dict[str, Any]
+from matriarch.resources.blueprint import Object
+from matriarch.resources.containers import mount_volume, override_resources, secret_volume
 
 SOURCE_CONTAINER = "source"
 TOOL_CONTAINER = "tool"
@@ -76,14 +75,14 @@ def migration_job(job: Object, template: MigrationJobTemplate) -> Object:
     job["spec"].pop("ttlSecondsAfterFinished", None)  # set once the result is recorded
     if template.credentials is not None:
         keys = ("uri", "ca.crt", *(["password"] if template.superuser else []))
-        _mount(pod, _secret_volume("app", template.credentials, keys), CREDENTIALS_FOLDER)
+        mount_volume(pod, secret_volume("app", template.credentials, keys), CREDENTIALS_FOLDER)
     if template.superuser is not None:
-        _mount(pod, _secret_volume("superuser", template.superuser, ("password", "ca.crt")), SUPERUSER_FOLDER)
+        mount_volume(pod, secret_volume("superuser", template.superuser, ("password", "ca.crt")), SUPERUSER_FOLDER)
     if template.tool_login is not None:
-        _mount(pod, _secret_volume("tool-login", template.tool_login.secret, ("uri",)), TOOL_LOGIN_FOLDER)
+        mount_volume(pod, secret_volume("tool-login", template.tool_login.secret, ("uri",)), TOOL_LOGIN_FOLDER)
     if spec.source.image is None:
         assert spec.source.config_map is not None
-        _mount(pod, {"name": "source", "configMap": {"name": spec.source.config_map.name}}, SOURCE_FOLDER)
+        mount_volume(pod, {"name": "source", "configMap": {"name": spec.source.config_map.name}}, SOURCE_FOLDER)
         return job
     names = {s["name"] for s in pod.get("imagePullSecrets", ())} | {
         s.name for s in spec.source.image.pull_secrets or ()
@@ -99,7 +98,7 @@ def migration_job(job: Object, template: MigrationJobTemplate) -> Object:
 
 def _add_copy(job: Object, image: str, path: str) -> None:
     pod = job["spec"]["template"]["spec"]
-    mount = _mount(pod, {"name": "source", "emptyDir": {"sizeLimit": SOURCE_LIMIT}}, SOURCE_FOLDER)
+    mount = mount_volume(pod, {"name": "source", "emptyDir": {"sizeLimit": SOURCE_LIMIT}}, SOURCE_FOLDER)
     command = ["cp", "-RL", "--", f"{_literal(path)}/.", SOURCE_FOLDER]
     container = _container(pod, SOURCE_CONTAINER, image, command, [mount], "64Mi")
     pod["initContainers"] = [{**container, "terminationMessagePolicy": "FallbackToLogsOnError"}]
@@ -109,7 +108,9 @@ def _add_copy(job: Object, image: str, path: str) -> None:
 
 def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
     spec, pod = template.spec, job["spec"]["template"]["spec"]
-    exchange = _mount(pod, {"name": "exchange", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}, EXCHANGE_FOLDER)
+    exchange = mount_volume(
+        pod, {"name": "exchange", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}, EXCHANGE_FOLDER
+    )
     pod["volumes"].append({"name": "tool-tmp", "emptyDir": {}})
     mounts = [exchange, {"name": "tool-tmp", "mountPath": "/tmp"}]  # noqa: S108 - an emptyDir private to this container
     mounts += [m for m in pod["containers"][0]["volumeMounts"] if m["name"] == template.database_volume]
@@ -142,19 +143,6 @@ def _container(pod: Object, name: str, image: str, command: list[str], mounts: l
         "resources": override_resources({"requests": {"cpu": "50m", "memory": "64Mi"}}, {"limits": limits}),
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
     }
-
-
-def _secret_volume(name: str, secret: str, keys: tuple[str, ...]) -> Object:
-    items = [{"key": key, "path": key} for key in keys]
-    return {"name": name, "secret": {"secretName": secret, "defaultMode": 0o440, "items": items}}
-
-
-def _mount(pod: Object, volume: Object, path: str) -> Object:
-    """Add a volume, mount it in our container, and return the mount."""
-    mount = {"name": volume["name"], "mountPath": path}
-    pod["volumes"].append(volume)
-    pod["containers"][0]["volumeMounts"].append(mount)
-    return mount
 
 
 def _literal(text: str) -> str:

@@ -15,9 +15,9 @@ from aiohttp import web
 from matriarch import __version__
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.config import Connection
 from matriarch.kube.errors import Conflict, Forbidden, WebhookUnavailable
+from matriarch.kube.listing import backups_of
 from matriarch.reports.activity import QUERIES_PATH, Activity, Cancellation, QueryList
 from matriarch.reports.forecast import FORECAST_PATH, Forecasts
 from matriarch.reports.insights import History, Inspection, Report, Topic

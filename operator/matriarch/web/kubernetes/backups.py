@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import Conflict
+from matriarch.kube.listing import backups_of
 from matriarch.repository import records
 from matriarch.web import requests
 from matriarch.web.kubernetes.lookup import get_resource

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.api.restore import Restore
-from matriarch.controller.restore.in_place import steps_of
+from matriarch.controller.restore.gather import steps_of
 from matriarch.decide.restore.facts import STEPS, Mode, Step, StepState
 
 EARLIER = ("check", "verify", "safety-backup", "restore")

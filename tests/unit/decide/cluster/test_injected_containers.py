@@ -12,6 +12,7 @@ from matriarch.controller.cluster import facts
 from matriarch.decide.cluster import rollout
 from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod
 from matriarch.decide.cluster.plan import decide
+from matriarch.decide.objects import parse_time
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import world
 
@@ -49,7 +50,7 @@ def test_a_lost_node_is_one() -> None:
     assert not facts.pod(pod(sidecar=RUNNING, node_lost=True)).ready
 
 
-@pytest.mark.parametrize(("sidecar", "since"), [(RUNNING, facts.parse_timestamp(AT)), (CRASHED, None)])
+@pytest.mark.parametrize(("sidecar", "since"), [(RUNNING, parse_time(AT)), (CRASHED, None)])
 def test_since_when_it_is_unready_is_not_told_by_another_container(sidecar: Any, since: Any) -> None:
     assert facts.pod(pod(sidecar=sidecar, ready=False)).ready_changed == since
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.backup.status import rfc3339
 from matriarch.controller.restore.status import restore_status
 from matriarch.decide.backup.outcome import BackupOutcome, backup_outcome
 from matriarch.decide.jobs import JobState, Phase
+from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, Step
 from matriarch.decide.restore.plan import READY_WITHIN, plan_restore

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -21,6 +21,7 @@ from matriarch.backup.postgresql.basebackup.delta import ParentFile, known_files
 from matriarch.backup.postgresql.basebackup.session import BackupStart, retry_on_conflict, translate_errors
 from matriarch.backup.postgresql.basebackup.wal_summaries import Changes
 from matriarch.backup.postgresql.recovery.unpacking import read_map
+from matriarch.common.backoff import backoffs
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.decide.backup.chain import (
@@ -50,6 +51,7 @@ _PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sle
 _AT_MOST = 900.0
 _SOON = 5.0
 _MIN_VERSION = 170000  # The first server version with summarize_wal.
+_POLL_SECONDS = 0.01, 0.5  # a checkpoint wakes the summarizer, so its file usually appears at once
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +193,7 @@ async def _summaries(
 ) -> list[Path] | FullBackup:
     """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
     ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
-    pauses = _pauses()
+    pauses = backoffs(*_POLL_SECONDS)
     while True:
         stop.check()
         there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
@@ -227,7 +229,7 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
     shortly after that checkpoint, so this waits briefly for it.
     """
     ends = time.monotonic() + _SOON
-    pauses = _pauses()
+    pauses = backoffs(*_POLL_SECONDS)
     while True:
         there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
         late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
@@ -237,14 +239,6 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
             if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
                 ends = 0.0
         await asyncio.sleep(next(pauses))
-
-
-def _pauses() -> Iterator[float]:
-    """Yield the seconds between polls. A checkpoint wakes the summarizer, so its file usually appears at once."""
-    pause = 0.01
-    while True:
-        yield pause
-        pause = min(pause * 1.5, 0.5)
 
 
 def _covered(summaries: Mapping[str, str]) -> dict[WalRange, str]:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.common.backoff import backoff
 from matriarch.postgres.timeline import Switch, WalPosition
 
 FIRST_PAUSE = 0.5
@@ -32,7 +33,7 @@ class Backoff:
     until: float = 0.0
 
     def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = LONGEST_PAUSE) -> Backoff:
-        return Backoff(self.failures + 1, now + min(first * 2 ** min(self.failures, 16), longest))
+        return Backoff(self.failures + 1, now + backoff(self.failures + 1, first, longest))
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,12 +8,12 @@ from datetime import datetime, timedelta
 from matriarch.common import pki
 from matriarch.controller.agent_client import AgentCredentials
 from matriarch.controller.cluster.credentials import passwords
-from matriarch.controller.cluster.facts import timestamp
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.certificates import CertificateAuthority, CertificatePlan, Leaf, Step
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.server_certificate import ServerCertificate
+from matriarch.decide.objects import rfc3339
 from matriarch.kube.client import Object
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
@@ -95,7 +95,7 @@ async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> Non
     instance = next((i for i in names.instances(b.name, 9) if names.instance_tls(i) == secret), None)
     found = view.existing.get(Ref("Secret", secret))
     if renew or not pki.text(found, "tls.key"):
-        signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+        signer = pki.pair_in(authority)
         if instance is not None:
             name, hosts = instance, secrets.hosts(b, instance)
         elif secret == names.pooler_tls(b.name):
@@ -106,13 +106,13 @@ async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> Non
             name, hosts = "matriarch_backup", frozenset()
         pair = pki.issue(signer, name, sorted(hosts), view.now, server=bool(hosts))
     else:
-        pair = pki.Pair(pki.text(found, "tls.crt"), pki.text(found, "tls.key"))
+        pair = pki.pair_in(found)
     data = {"tls.crt": pair.certificate, "tls.key": pair.key, **_trust_entries(secret, pair, view)}
     if instance is not None:
         data["heartbeat.key"] = pki.text(authority, "heartbeat.key")
     made = secrets.certificate(b, secret, data, instance=instance)
     if instance is not None and found is not None and server_certificate_in(found) != view.server_certificate:
-        made["metadata"].setdefault("annotations", {})[CHANGED_AT] = timestamp(view.now)
+        made["metadata"].setdefault("annotations", {})[CHANGED_AT] = rfc3339(view.now)
     view.existing[Ref("Secret", secret)] = await _write(made, view, env)
 
 
@@ -136,13 +136,9 @@ def _trust_entries(secret: str, pair: pki.Pair, view: ClusterView) -> dict[str, 
 
 
 def _has_trust_entries(secret: str, found: Object | None, view: ClusterView) -> bool:
-    wanted = _trust_entries(secret, _pair_in(found), view)
+    wanted = _trust_entries(secret, pki.pair_in(found), view)
     keys = ("ca.crt", "server.crt", "server.key", "server-ca.crt")
     return all(pki.text(found, key) == wanted.get(key, "") for key in keys)
-
-
-def _pair_in(secret: Object | None) -> pki.Pair:
-    return pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))
 
 
 def server_certificate_in(secret: Object) -> ServerCertificate:
@@ -165,7 +161,9 @@ def status_credentials(view: ClusterView) -> AgentCredentials | None:
         issued = pki.describe(pki.text(leaf, "tls.crt"))
         if issued is not None and (current is None or issued.issuer_key_id != current.key_id):
             bundle = pki.text(leaf, "ca.crt")
-            return AgentCredentials(b.namespace, b.name, _pair_in(view.authority), bundle, borrowed=_pair_in(leaf))
+            return AgentCredentials(
+                b.namespace, b.name, pki.pair_in(view.authority), bundle, borrowed=pki.pair_in(leaf)
+            )
     return view.agent_credentials
 
 
@@ -204,7 +202,7 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
         current = pki.describe(pki.text(secret, "tls.crt"))
         authority = CertificateAuthority(
             current=current,
-            usable=pki.key_matches(pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key"))),
+            usable=pki.key_matches(pki.pair_in(secret)),
             next=pki.describe(pki.text(secret, "next.crt")),
             previous=pki.describe(pki.text(secret, "previous.crt")),
             heartbeat=bool(heartbeat),

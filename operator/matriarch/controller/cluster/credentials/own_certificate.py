@@ -12,12 +12,12 @@ from datetime import timedelta
 from matriarch.common import pki
 from matriarch.common.handshake import handshake_problem
 from matriarch.controller.cluster.credentials.certificates import CHANGED_AT, leaf_secrets, server_certificate_in
-from matriarch.controller.cluster.facts import parse_timestamp
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.server_certificate import DELIVERY, ServerCertificate, next_certificate
 from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import annotations_of, parse_time
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -58,7 +58,7 @@ async def plan_own_certificate(view: ClusterView, env: Env) -> None:
 def _choose(secret: Object | None, current: ServerCertificate, view: ClusterView) -> tuple[ServerCertificate, str]:
     """Return the certificate to use, and what is wrong with the user's Secret, if anything."""
     cluster_ca = pki.text(view.authority, "ca.crt")
-    pair, bundle = pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key")), pki.text(secret, "ca.crt")
+    pair, bundle = pki.pair_in(secret), pki.text(secret, "ca.crt")
     if secret is None:
         problem = "does not exist"
     elif missing := [key for key in ("tls.crt", "tls.key", "ca.crt") if not pki.text(secret, key)]:
@@ -99,7 +99,7 @@ def required_names(cluster: str, namespace: str) -> set[str]:
 def _is_delivered(current: ServerCertificate, copies: list[Object], view: ClusterView) -> bool:
     """Return whether every Secret has had `current` for long enough that its Pods use it."""
     for copy in copies:
-        changed_at = parse_timestamp((copy["metadata"].get("annotations") or {}).get(CHANGED_AT))
+        changed_at = parse_time(annotations_of(copy).get(CHANGED_AT))
         if server_certificate_in(copy) != current or (changed_at is not None and view.now - changed_at < DELIVERY):
             return False
     leaves = (view.existing.get(Ref("Secret", name)) for name in leaf_secrets(view))

@@ -14,6 +14,7 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import MANAGER, Env
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.ha.lease_codec import ANNOTATION
+from matriarch.decide.objects import is_owned_by, labels_of
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.claim import disruption_budget
@@ -31,7 +32,7 @@ def belongs(obj: Object, cluster: str, uid: str) -> bool:
     counts.
     """
     metadata = obj["metadata"]
-    if any(o.get("uid") == uid for o in metadata.get("ownerReferences") or ()):
+    if is_owned_by(obj, uid):
         return True
     if (label := (metadata.get("labels") or {}).get(names.CLUSTER_LABEL)) is not None:
         return bool(label == cluster)
@@ -95,8 +96,7 @@ def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
     return tuple(
         ref
         for ref, obj in view.existing.items()
-        if ref not in view.wanted
-        and (obj["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) != view.blueprint.name
+        if ref not in view.wanted and labels_of(obj).get(names.CLUSTER_LABEL) != view.blueprint.name
     )
 
 

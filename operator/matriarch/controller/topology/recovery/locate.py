@@ -16,12 +16,13 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import clean_up, create_job, read_job
 from matriarch.controller.jobs.template import image, job_template
 from matriarch.controller.restore.source import SOURCE_MEMBER, archive_elsewhere
-from matriarch.controller.topology.backups import child_name, owner_reference
+from matriarch.controller.topology.backups import child_name
 from matriarch.decide.backup.plan import START_WITHIN
 from matriarch.decide.jobs import check_dependencies
+from matriarch.decide.objects import child_metadata
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.decide.waits import WaitState, await_job
+from matriarch.decide.waits import WaitState
 from matriarch.jobs.locate_spec import Located, LocateTask, unpack
 from matriarch.kube.client import Object
 from matriarch.repository.spec import ClusterIdentity
@@ -42,14 +43,9 @@ class ParentStore:
 
     def source(self, located: str) -> Object:
         """Return the `source` of a member's Restore, for an entry of `Located.sources`."""
-        (member, system, backup), place = located.split(), self.place
-        found = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure"})
-        found = found or {"local": {"claimName": store.claim_name(place)}}
+        member, system, backup = located.split()
         folder = store.folder(self.namespace, member_cluster(self.parent, member), system)
-        found |= {"cluster": folder, "method": "physical", "backupId": backup}
-        if place.key is not None:
-            found["keySecret"] = place.key.model_dump(by_alias=True, exclude_none=True)
-        return {"store": found | ({"asOf": place.as_of} if place.as_of else {})}
+        return store.restore_source(replace(self.place, folder=folder), "physical", backup)
 
 
 async def parent_store(restore: Restore, backup: Object | None, env: Env) -> ParentStore:
@@ -109,9 +105,9 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
     await clean_up(env, status)
     if status.report is not None and status.report.located is not None:
         return status.report.located
-    job = await_job(status.job, status.result, "search", env.now(), start_within=None, needs_result=True)
+    job = status.outcome("search", env.now())
     if job.state in (WaitState.FAILED, WaitState.SUCCEEDED):
-        return Verdict(Readiness.STALLED, job.reason, job.message)
+        return Verdict.stalled(job.reason, job.message)
     is_late = env.now() - creation_time(restore) > START_WITHIN
     standing = Readiness.STALLED if is_late else Readiness.WORKING
     if job.message:
@@ -124,7 +120,7 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
         template = job_template(env, context, place, task, name=name, owner=restore, source=parent)
         # `spec.image` may be older than this kind of Job. The Job is kept, because a second could choose differently.
         await create_job(env, replace(template, image=image(env, None), keep=True))
-    return Verdict(Readiness.WORKING, "SearchingStore", f"Job {name} is searching the store.")
+    return Verdict.working("SearchingStore", f"Job {name} is searching the store.")
 
 
 def member_restore(
@@ -134,14 +130,10 @@ def member_restore(
     spec = {key: value for key, value in restore["spec"].items() if key not in ("inPlace", "recoveryTarget")}
     overrides = {k: v for k, v in (spec["target"].get("overrides") or {}).items() if k != "replication"}
     spec["target"] = {"cluster": member_cluster(parent, member)} | ({"overrides": overrides} if overrides else {})
+    name = child_name(restore["metadata"]["name"], member)
+    metadata = child_metadata(restore, name, {PARENT_LABEL: parent}, controller=False)
     return {
         "kind": "Restore",
-        "metadata": {
-            "name": child_name(restore["metadata"]["name"], member),
-            "namespace": restore["metadata"]["namespace"],
-            "labels": {PARENT_LABEL: parent},
-            "annotations": {SOURCE_MEMBER: live} if live else {},
-            "ownerReferences": owner_reference(restore),
-        },
+        "metadata": metadata | {"annotations": {SOURCE_MEMBER: live} if live else {}},
         "spec": {**spec, "source": source} | ({"recoveryTarget": target} if target else {}),
     }

@@ -6,17 +6,17 @@ from dataclasses import replace
 
 from matriarch.controller.backup.context import BackupContext, gather
 from matriarch.controller.backup.objectives import objective_facts
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.env import Env
 from matriarch.decide.backup.objectives import ObjectiveFacts
 from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.topology.exposure import sharded_exposure, writers_exposure
 from matriarch.resources.members import members
 
 
 async def parent_facts(context: BackupContext, env: Env) -> ObjectiveFacts:
     cluster = context.cluster_object or {}
-    status = cluster.get("status") or {}
+    status = status_of(cluster)
     parts = {
         member["cluster"]: objective_facts(await gather(context.namespace, member["cluster"], env))
         for member in members(cluster)

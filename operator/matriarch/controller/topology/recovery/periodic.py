@@ -16,14 +16,15 @@ from matriarch.api.cluster.restore_points import RestorePointsStatus
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.backup.context import OF_CLUSTER, gather, is_base
-from matriarch.controller.backup.status import parse_time, rfc3339
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
 from matriarch.controller.topology.recovery import points
+from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.topology.backup import POINT_INTERVAL, spec_to_restore
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.jobs.locate_spec import MemberPosition, PointRecord
@@ -51,7 +52,7 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     if cluster is None or not listed_members(cluster) or cluster["spec"].get("hibernate"):
         return None
     found = await env.kube.list("DatabaseCluster", key.namespace, {PARENT_LABEL: key.name})
-    statuses = {member["metadata"]["name"]: member.get("status") or {} for member in found}
+    statuses = {member["metadata"]["name"]: status_of(member) for member in found}
     if not any("walArchive" in status for status in statuses.values()):
         return None
     holders = {m["name"]: statuses.get(m["cluster"], {}) for m in listed_members(cluster) if m["state"] != "Joining"}
@@ -66,11 +67,9 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
         state |= {"pending": None, "digest": None, "message": str(error)}
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
         state["message"] = f"{(safe_error_text(error) or 'A member did not respond')[:900].rstrip('.')}."
-    state = {name: value for name, value in state.items() if value is not None}
+    state = without_none(state)
     if state != before:
-        target = {name: cluster["metadata"][name] for name in ("name", "namespace", "uid")}
-        change = {"kind": "DatabaseCluster", "metadata": target, "status": {"restorePoints": state}}
-        await env.kube.apply_status(change, manager=MANAGER)
+        await apply_status(env, cluster, {"restorePoints": state}, manager=MANAGER, if_same="uid")
         if state.get("coveredUntil") != before.get("coveredUntil"):
             env.enqueue(OF_CLUSTER, key.namespace, key.name)  # for ObjectivesMet
     return WHILE_PENDING if "pending" in state else POLL

@@ -28,6 +28,7 @@ from matriarch.controller.topology.journal import read_journal
 from matriarch.controller.topology.recovery.locate import locate, member_restore, parent_store
 from matriarch.controller.topology.recovery.lost_members import REPLACING
 from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.objects import condition_of, is_owned_by
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.locate_spec import LocateTask, MemberPosition
@@ -74,16 +75,14 @@ async def find_shard(restore: Restore, env: Env) -> Shard | None:
 async def advance(found: Object, restore: Restore, shard: Shard, backup: Object | None, env: Env) -> Verdict:
     """Take the next step. Raises Refused."""
     child = await env.kube.get("Restore", shard.namespace, child_name(restore.metadata.name, shard.name))
-    if child is not None and all(
-        o["uid"] != restore.metadata.uid for o in child["metadata"].get("ownerReferences", ())
-    ):
+    if child is not None and not is_owned_by(child, restore.metadata.uid):
         raise Refused(f"Restore {child['metadata']['name']} exists: give this one another name.", reason="NameTaken")
     if child is not None and (verdict := combine("Restore", [part_of(child, child["metadata"]["name"])])):
         return verdict
     try:
         verdict = await (_prepare(found, restore, shard, backup, env) if child is None else _rejoin(shard, child, env))
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
-        verdict = Verdict(Readiness.WORKING, "MemberUnreachable", safe_error_text(error) or "A member is slow.")
+        verdict = Verdict.working("MemberUnreachable", safe_error_text(error) or "A member is slow.")
     since = datetime.fromisoformat(child["status"]["finishedAt"]) if child else creation_time(found)
     if verdict.standing is Readiness.WORKING and env.now() - since > WAIT_LIMIT:
         raise Refused(f"The Restore gave up after an hour. {verdict.message}", reason=verdict.reason)
@@ -96,7 +95,7 @@ async def _prepare(found: Object, restore: Restore, shard: Shard, backup: Object
     if found["spec"].get("recoveryTarget") not in (None, {"to": "latest"}) or in_place.application_selector:
         message = "A shard is restored only to the end of its archive: remove recoveryTarget and applicationSelector."
         raise Refused(message, reason="UnsupportedByMode")
-    if _condition(shard.resource, "Available").get("status") == "True" or shard.parent["spec"].get("hibernate"):
+    if condition_of(shard.resource, "Available").get("status") == "True" or shard.parent["spec"].get("hibernate"):
         message = f"{shard.cluster} still has its data, and only a lost shard is restored alone. Nothing was changed."
         raise Refused(message, reason="UnsupportedByMode")
     source = await parent_store(restore, backup, env)
@@ -119,7 +118,7 @@ async def _prepare(found: Object, restore: Restore, shard: Shard, backup: Object
     await create_if_absent(
         env, member_restore(found, shard.parent_name, shard.name, part, {"to": "latest"}, source.live)
     )
-    return Verdict(Readiness.WORKING, "WaitingForMembers", f"Restoring {shard.cluster}.")
+    return Verdict.working("WaitingForMembers", f"Restoring {shard.cluster}.")
 
 
 async def _last_position(shard: Shard, env: Env) -> MemberPosition:
@@ -167,7 +166,7 @@ async def _remove_member(shard: Shard, env: Env) -> Verdict | None:
             await env.kube.patch("DatabaseCluster", namespace, name, {"spec": {"deletionPolicy": "Retain"}})
         elif policy != "Delete" or is_unfilled:
             await env.kube.delete("DatabaseCluster", namespace, name, uid=shard.resource["metadata"]["uid"])
-        return Verdict(Readiness.WORKING, "Stopping", f"Stopping {name}.")
+        return Verdict.working("Stopping", f"Stopping {name}.")
     if claims := await env.kube.list("PersistentVolumeClaim", namespace, {names.CLUSTER_LABEL: name}):
         for metadata in (claim["metadata"] for claim in claims if "deletionTimestamp" in claim["metadata"]):
             await delete_claim(namespace, name, metadata["name"], metadata["uid"], env)  # finished Jobs hold it
@@ -175,7 +174,7 @@ async def _remove_member(shard: Shard, env: Env) -> Verdict | None:
             f"{name} is stopped, and still has volumes. If their data is lost, run `kubectl delete pvc -n {namespace} "
             f"-l {names.CLUSTER_LABEL}={name}`. To start the shard on them again, delete this Restore."
         )
-        return Verdict(Readiness.WORKING, "TargetHasData", message)
+        return Verdict.working("TargetHasData", message)
     if lease is not None:
         await env.kube.delete("Lease", namespace, name, uid=lease["metadata"]["uid"])
     return None
@@ -187,16 +186,12 @@ async def _rejoin(shard: Shard, child: Object, env: Env) -> Verdict:
         with env.places.waiting():
             async with asyncio.timeout(45):
                 await repair(members, shard.name)
-    ready = _condition(shard.parent, "Ready")
+    ready = condition_of(shard.parent, "Ready")
     unready = [member["name"] for member in listed_members(shard.parent) if not member["ready"]]
     if not unready and ready.get("reason") == "ShardMismatch":
         raise Refused(ready["message"], reason="ShardMismatch")
     if shard.name in unready or ready.get("reason") == "MemberUnreachable":
-        return Verdict(Readiness.WORKING, "ClusterNotReady", ready.get("message", ""))
+        return Verdict.working("ClusterNotReady", ready.get("message", ""))
     until = child["status"]["recovered"]["archivedUntil"]
     message = f"{shard.cluster} has the writes that were archived by {until}. Any later ones are lost."
-    return Verdict(Readiness.READY, "Complete", message)
-
-
-def _condition(cluster: Object | None, kind: str) -> Object:
-    return next((c for c in (cluster or {}).get("status", {}).get("conditions", ()) if c["type"] == kind), {})
+    return Verdict.ready("Complete", message)

@@ -9,12 +9,12 @@ from datetime import datetime, timedelta
 from matriarch.api.restore import Restore
 from matriarch.common.errors import Refused
 from matriarch.controller.backup.context import creation_time
-from matriarch.controller.backup.status import parse_time
 from matriarch.controller.env import Env
 from matriarch.controller.restore.physical import check_recovery_target
 from matriarch.controller.topology.recovery.locate import ParentStore, locate, member_restore, parent_store
+from matriarch.decide.objects import parse_time
 from matriarch.decide.topology.members import COORDINATOR
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.locate_spec import LocateTask
 from matriarch.kube.client import Object
 
@@ -46,7 +46,7 @@ async def choose_sources(found: Object, restore: Restore, backup: Object | None,
         raise Refused(f"recoveryTarget.time {target['time']} is in the future.", reason="TargetTooLate")
     source = await parent_store(restore, backup, env)
     if "name" not in target and await _awaits_point(source, until, env):
-        return Verdict(Readiness.WORKING, "RestorePointPending", f"Waiting for the next point of {source.parent}.")
+        return Verdict.working("RestorePointPending", f"Waiting for the next point of {source.parent}.")
     return await _of_store(found, source, backup, until, env)
 
 

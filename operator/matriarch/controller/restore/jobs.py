@@ -1,0 +1,139 @@
+"""Build the Jobs of a Restore that check a backup, and that restore all of it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.common.errors import Refused
+from matriarch.common.units import quantity
+from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import identity, job_template, memory_limit
+from matriarch.controller.restore.physical import recovery_target_of, source_wal_of
+from matriarch.controller.restore.source import RestoreSourceState
+from matriarch.controller.sqlite import litestream_restore
+from matriarch.decide.ha import lease_codec
+from matriarch.jobs.live_spec import UndoTask
+from matriarch.jobs.spec import RecoverTask, RestoreTask, TablesTask, VerifyTask
+from matriarch.kube.client import Object
+from matriarch.postgres.server_spec import ServerSpec
+from matriarch.resources import names
+from matriarch.resources.jobs.job import MEMBER_PATH, JobTemplate
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreJobs:
+    """The input for the Job of the current step, which is called `name`."""
+
+    env: Env
+    found: Object
+    restore: Restore
+    context: BackupContext
+    source: RestoreSourceState
+    name: str
+
+    @property
+    def primary(self) -> str:
+        return names.write_host(self.context.name, self.context.namespace)
+
+    def template(
+        self, task: VerifyTask | RestoreTask | RecoverTask | TablesTask | UndoTask, server: ServerSpec | None = None
+    ) -> JobTemplate:
+        """A new cluster has no ServiceAccount yet, so the Job then reports its progress with the source cluster's."""
+        source = self.source
+        assert source.place is not None
+        return job_template(
+            self.env,
+            self.context,
+            source.place,
+            replace(task, allow_unencrypted=source.place.key is None),
+            name=self.name,
+            owner=self.found,
+            source=source.identity,
+            server=server,
+            max_rate=self.restore.spec.max_rate,
+            version=source.version,
+            account=names.backup_account(source.cluster.name) if source.cluster is not None else None,
+        )
+
+    def check(self, *, physical: bool) -> JobTemplate:
+        """Return the read-only Job that checks that the backup exists and can reach the recovery target."""
+        restore, source = self.restore, self.source
+        if physical:
+            task = VerifyTask(
+                backup=source.backup,
+                method="physical",
+                moment=recovery_target_of(restore),
+                manifest_sha256=source.manifest_sha256,
+                written=source_wal_of(restore),
+            )
+        else:
+            shipped = litestream_restore.target(restore, source.shipped_until) if source.shipped else None
+            task = VerifyTask(backup=source.backup, method="logical", shipped=shipped)
+        template = self.template(task)
+        as_new = _as_in_new(template, restore, source)
+        if self.context.cluster is None:
+            return as_new
+        # Files are checked with the image that will read them. In place, that is the cluster's own.
+        return replace(template, image=as_new.image) if physical and restore.spec.in_place is None else template
+
+    def load(self) -> JobTemplate:
+        """Return the Job that loads a logical backup."""
+        spec, status, source = self.restore.spec, self.restore.status, self.source
+        task = RestoreTask(
+            backup=status.backup_name or source.backup,
+            mode="new" if spec.in_place is None else "in-place",
+            restore_id=self.restore.metadata.uid,
+            databases=(spec.database,) if spec.database else (),
+            renamed={"postgres": into} if (into := spec.target.postgres_tables_into) else None,
+            manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
+            shipped=litestream_restore.verified_target(self.restore) if source.shipped else None,
+        )
+        return self.template(task, ServerSpec(hosts=(self.primary,), user="postgres", prefer="primary"))
+
+    async def recover(self) -> JobTemplate:
+        """Return the Job that fills the volume of the instance that starts first.
+
+        It requests the same resources as that instance, so that the volume is provisioned on a node that fits both.
+        """
+        restore, context, source = self.restore, self.context, self.source
+        if context.cluster is None:
+            raise Refused(f"DatabaseCluster {context.name} no longer exists.", reason="TargetDeleted")
+        lease = await self.env.kube.get("Lease", context.namespace, context.name)
+        if lease is None:
+            raise Refused(f"The Lease {context.name} no longer exists.", reason="TargetDeleted")
+        task = RecoverTask(
+            backup=restore.status.backup_name or source.backup,
+            restore_id=restore.metadata.uid,
+            volume=MEMBER_PATH,
+            moment=recovery_target_of(restore),
+            manifest_sha256=(restore.status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
+            replaces=restore.spec.in_place is not None,
+            replaced=identity(context) if restore.spec.in_place is not None else None,
+            written=source_wal_of(restore),
+        )
+        template, asked = self.template(task), context.cluster.spec.resources
+        limit = (asked.limits or {}).get("memory") if asked is not None else None
+        wanted = (asked.requests if asked is not None else None) or {}
+        requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
+        return replace(
+            template,
+            fills=lease_codec.from_manifest(lease).state.bootstrap,
+            requests=requests,
+            memory=max(template.memory, str(limit or template.memory), requests["memory"], key=quantity),
+        )
+
+
+def _as_in_new(template: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
+    """Give the Job the image, pull secrets and memory limit that the new cluster's spec will have.
+
+    The image must be pulled the same way as for the cluster's Pods, because a registry may accept only the operator's
+    own Secrets.
+    """
+    given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]
+    secrets = next((g.image_pull_secrets for g in given if g is not None and g.image_pull_secrets is not None), [])
+    image = next((g.image for g in given if g is not None and g.image), template.image)
+    backup = next((g.backup for g in given if g is not None and g.backup is not None), None)
+    memory = memory_limit(template.memory, backup)
+    return replace(template, image=image, pull_secrets=tuple(s.name for s in secrets), memory=memory)
