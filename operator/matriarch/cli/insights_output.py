@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from matriarch.cli.doctor.check import Area, Check
-from matriarch.cli.terminal import note, printable, show, table
+from matriarch.cli.terminal import Exit, note, printable, run, show, table
 from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import duration, size
 from matriarch.insights.shorten import shorten_all
@@ -32,16 +32,22 @@ async def with_printable_errors(work: Awaitable[T]) -> T:
         raise
 
 
-def show_text(text: str, notes: Sequence[str] = ()) -> None:
-    """Print `text`, and then the notes on standard error."""
-    show(text)
-    sys.stdout.flush()
-    for line in notes:
-        note(f"note: {printable(line)}")
+def read(work: Awaitable[T], doing: str) -> T:
+    """Run work that changes nothing, showing `doing` if it takes long."""
+    return run(with_printable_errors(work), line=lambda: doing, interrupted="nothing was changed")
 
 
-def show_document(document: Any) -> None:
-    show(json.dumps(document, indent=2))  # ASCII, so that Unicode's control characters are escaped too
+def show_report(document: Any, text: str, notes: Sequence[str] = (), *, ok: bool, as_json: bool) -> None:
+    """Print the document, or the text and then the notes on standard error. Exit with 1 unless it is `ok`."""
+    if as_json:
+        show(json.dumps(document, indent=2))  # ASCII, so that Unicode's control characters are escaped too
+    else:
+        show(text)
+        sys.stdout.flush()
+        for line in notes:
+            note(f"note: {printable(line)}")
+    if not ok:
+        raise SystemExit(Exit.DEGRADED)
 
 
 def _label(key: str) -> str:

@@ -25,15 +25,14 @@ from matriarch.cli.commands import (
 )
 from matriarch.cli.commands.backups import backup, restore, undo
 from matriarch.cli.commands.backups.keys import keys_app
-from matriarch.cli.commands.diagnostics import activity, audit, doctor, forecast, insights, inspect, logs, report
+from matriarch.cli.commands.diagnostics import analysis, doctor, logs, report
 from matriarch.cli.commands.migrate import migrate_app
 from matriarch.cli.commands.online_import import import_app
 from matriarch.cli.commands.site import site_app
 from matriarch.cli.commands.topology import topology_app
 from matriarch.cli.commands.writers import writers_app
-from matriarch.cli.terminal import fail, usage
+from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
-from matriarch.common.errors import MatriarchError
 
 app = App(
     """Back up, restore and migrate PostgreSQL and SQLite databases, and operate their clusters on Kubernetes.
@@ -83,11 +82,11 @@ app.add_section("Check and diagnose", {
     "status": cluster.status,
     "list": cluster.list_,
     "doctor": doctor.doctor,
-    "insights": insights.insights,
-    "activity": activity.activity,
-    "inspect": inspect.inspect,
-    "audit": audit.audit,
-    "forecast": forecast.forecast,
+    "insights": analysis.insights,
+    "activity": analysis.activity,
+    "inspect": analysis.inspect,
+    "audit": analysis.audit,
+    "forecast": analysis.forecast,
     "logs": logs.logs,
     "report": report.report,
 })  # fmt: skip
@@ -131,10 +130,7 @@ def main() -> None:
     if "" in arguments:
         usage("An argument is empty. Check for an unset shell variable.")
     completion.prepare_completion()
-    try:
-        app(complete_var=completion.COMPLETE_VARIABLE)
-    except MatriarchError as error:  # raised before the command's main work, for example by a bad store URL or key file
-        fail(error)
+    app(complete_var=completion.COMPLETE_VARIABLE)
 
 
 if __name__ == "__main__":

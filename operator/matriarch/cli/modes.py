@@ -11,9 +11,19 @@ from collections.abc import Mapping
 import typer
 
 from matriarch.cli.kubernetes.kubeconfig import chosen
-from matriarch.cli.terminal import call_or_exit, usage
+from matriarch.cli.terminal import usage
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
+
+_TARGETS = ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
+_FLAGS = {"new": "--as", "form": "--format", "amcheck": "--amcheck or --no-amcheck", "wait": "--wait or --no-wait"}
+"""The flags that are not spelled like their parameter."""
+
+
+def rejected(why: str, *names: str) -> dict[str, str]:
+    """Return a table in which each message is the parameter's flag, followed by `why`."""
+    return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {why}" for name in names}
+
 
 _STORE = {
     "endpoint": "--endpoint requires a store URL. In Kubernetes, the cluster's spec.backup.stores sets the endpoint.",
@@ -58,20 +68,11 @@ RESTORE: Mapping[str, str] = {
 }
 """Options that `matriarch restore NAME` rejects."""
 
-RESTORE_TABLES: Mapping[str, str] = {
-    name: f"{flag} does not apply to --table, which adds copies to the running database and replaces nothing."
-    for name, flag in {
-        "new": "--as",
-        "amcheck": "--amcheck or --no-amcheck",
-        **{
-            name: f"--{name.replace('_', '-')}"
-            for name in (
-                "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
-                "reuse", "restore_command", "accept_suspect", "jobs",
-            )
-        },
-    }.items()
-}  # fmt: skip
+RESTORE_TABLES: Mapping[str, str] = rejected(
+    "does not apply to --table, which adds copies to the running database and replaces nothing.",
+    "new", "amcheck", "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
+    "reuse", "restore_command", "accept_suspect", "jobs",
+)  # fmt: skip
 """Options that `matriarch restore --table T` rejects."""
 
 _PHYSICAL_ONLY = (
@@ -84,21 +85,17 @@ RESTORE_TO: Mapping[str, str] = {
     "is made, and replaced databases are kept unless you add --drop-old.",
     "application": "--application requires NAME and --from, in Kubernetes. With --to, stop the application yourself "
     "first.",
-    **{
-        name: f"--{name.replace('_', '-')} {_PHYSICAL_ONLY}"
-        for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
-    },
+    **rejected(_PHYSICAL_ONLY, *_TARGETS),
 }
 """Options that `matriarch restore --store S --to URL` rejects."""
 
 RESTORE_DIRECTORY: Mapping[str, str] = {
     "new": "--as requires NAME and --from, in Kubernetes. With --store, --to-directory sets the destination.",
     "database": "--database requires --to. A physical backup contains the files of all databases.",
-    **{
-        name: f"--{name.replace('_', '-')} applies only when data is replaced. --to-directory restores into an "
-        "empty directory."
-        for name in ("in_place", "drop_old", "skip_safety_backup", "application")
-    },
+    **rejected(
+        "applies only when data is replaced. --to-directory restores into an empty directory.",
+        *("in_place", "drop_old", "skip_safety_backup", "application"),
+    ),
     "amcheck": "--amcheck and --no-amcheck require --to. With --to-directory, the files are checked only against their "
     "digests.",
     "trust_source": "--trust-source requires --to. A physical backup contains no dump.",
@@ -108,40 +105,28 @@ RESTORE_DIRECTORY: Mapping[str, str] = {
 DRILL: Mapping[str, str] = {
     **_STORE,
     "backup_id": "--backup requires --store. In Kubernetes, a drill restores the schedule's newest good backup.",
-    **{
-        name: f"--{name.replace('_', '-')} requires --store. In Kubernetes, the schedule's spec.drill configures "
-        "the drill."
-        for name in ("wal_archive", "folder", "query", "database", "heapallindexed")
-    },
-    "allow_unencrypted": "--allow-unencrypted requires --store. In Kubernetes, set the cluster's "
-    "spec.backup.encryption.",
+    **rejected(
+        "requires --store. In Kubernetes, the schedule's spec.drill configures the drill.",
+        *("wal_archive", "folder", "query", "database", "heapallindexed"),
+    ),
+    "allow_unencrypted": RESTORE["allow_unencrypted"],
 }
 """Options that `matriarch drill SCHEDULE` rejects."""
 
 
-def _not_for_sqlite(why: str, **flags: str) -> dict[str, str]:
-    return {name: f"{flag} does not apply to SQLite: {why}." for name, flag in flags.items()}
+def _not_for_sqlite(why: str, *names: str) -> dict[str, str]:
+    return rejected(f"does not apply to SQLite: {why}.", *names)
 
 
-_ONE_DATABASE = _not_for_sqlite("a file holds one database", database="--database")
-_KUBERNETES = _not_for_sqlite(
-    "without NAME, the command runs here and not in Kubernetes",
-    namespace="--namespace",
-    wait="--wait or --no-wait",
-)
+_ONE_DATABASE = _not_for_sqlite("a file holds one database", "database")
+_KUBERNETES = _not_for_sqlite("without NAME, the command runs here and not in Kubernetes", "namespace", "wait")
 
 BACKUP_SQLITE: Mapping[str, str] = {
     **_ONE_DATABASE,
     **_KUBERNETES,
     **_not_for_sqlite(
         "a backup is always the whole file, as one object",
-        method="--method",
-        form="--format",
-        pgdata="--pgdata",
-        jobs="--jobs",
-        level="--level",
-        incremental="--incremental",
-        max_increments="--max-increments",
+        *("method", "form", "pgdata", "jobs", "level", "incremental", "max_increments"),
     ),
     "timeout": "--timeout requires NAME, in Kubernetes.",
 }
@@ -152,19 +137,16 @@ RESTORE_SQLITE: Mapping[str, str] = {
     **_KUBERNETES,
     **_not_for_sqlite(
         "a restore always unpacks and checks the whole file",
-        amcheck="--amcheck or --no-amcheck",
-        trust_source="--trust-source",
-        accept_suspect="--accept-suspect",
-        jobs="--jobs",
-        reuse="--reuse",
+        "amcheck",
+        "trust_source",
+        "accept_suspect",
+        "jobs",
+        "reuse",
     ),
     **_not_for_sqlite(
         "without Kubernetes there is no point-in-time recovery; choose a backup with --backup",
-        **{
-            name: f"--{name.replace('_', '-')}"
-            for name in ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
-        },
-        restore_command="--restore-command",
+        *_TARGETS,
+        "restore_command",
     ),
     **{name: RESTORE_TO[name] for name in ("new", "skip_safety_backup", "application")},
     "timeout": "--timeout requires NAME, in Kubernetes.",
@@ -173,8 +155,8 @@ RESTORE_SQLITE: Mapping[str, str] = {
 
 DRILL_SQLITE: Mapping[str, str] = {
     **_ONE_DATABASE,
-    **_not_for_sqlite("a drill restores only the backup", wal_archive="--wal-archive"),
-    **_not_for_sqlite("a drill always compares every index with its table", heapallindexed="--heapallindexed"),
+    **_not_for_sqlite("a drill restores only the backup", "wal_archive"),
+    **_not_for_sqlite("a drill always compares every index with its table", "heapallindexed"),
 }
 """Options that `matriarch drill --store S` rejects for a SQLite backup."""
 
@@ -192,6 +174,12 @@ def refuse_url_as_name(name: str | None, option: str) -> None:
         usage(f"NAME must be a cluster in Kubernetes. Pass a URL with {option}.")
 
 
+def check_name(name: str | None, url_option: str) -> None:
+    """Check NAME of a command that also works without Kubernetes, on the URL in `url_option`."""
+    refuse_url_as_name(name, url_option)
+    refuse_unused_kubeconfig(name)
+
+
 def refuse_unused_kubeconfig(name: str | None) -> None:
     """Exit with a usage error if the user chose a Kubernetes cluster, but the command would work on a URL instead."""
     if name is None and (chosen().context or chosen().file):
@@ -205,12 +193,7 @@ def given(context: typer.Context, name: str) -> bool:
 
 
 def refuse(context: typer.Context, refused: Mapping[str, str]) -> None:
-    """Exit with a usage error if any of these options is on the command line."""
-    call_or_exit(lambda: require_absent(context, refused))
-
-
-def require_absent(context: typer.Context, refused: Mapping[str, str]) -> None:
-    """Like `refuse`, but raise Refused (Usage), for use inside `terminal.run`."""
+    """Raise Refused (Usage) if any of these options is on the command line."""
     for name, why in refused.items():
         if given(context, name):
             raise Refused(why, reason="Usage")

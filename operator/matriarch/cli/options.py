@@ -1,7 +1,12 @@
-"""Options that several commands share."""
+"""Options that several commands share.
+
+A command may take a dataclass of options as one parameter, and hand it on as it is (see `tree.py`). These classes have
+no `repr`, because a URL can contain a password.
+"""
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
@@ -25,6 +30,7 @@ Store = Annotated[
         help="An s3://, gs:// or azure:// URL, or a directory. Append ?as-of=TIME to read an earlier S3 state.",
     ),
 ]
+RequiredStore = Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")]
 Endpoint = Annotated[
     str | None, typer.Option("--endpoint", help="Server URL, for a store outside AWS, Google and Azure.")
 ]
@@ -53,10 +59,49 @@ MaxRate = Annotated[
 Unencrypted = Annotated[
     bool, typer.Option("--allow-unencrypted", help="Accept an unencrypted backup, which cannot be authenticated.")
 ]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the operation completes or fails.")]
 Timeout = Annotated[float, typer.Option("--timeout", help="Maximum time to wait, in seconds.")]
 PROMOTION_TIMEOUT = 180.0
 """Seconds to wait. The operator gives up on a switchover after a minute, and a slow API server delays its report."""
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class OutputOptions:
+    output: Json = "text"
+
+    def __post_init__(self) -> None:
+        wants_json(self.output)  # Refuse an unknown format before the command changes anything.
+
+    @property
+    def as_json(self) -> bool:
+        return wants_json(self.output)
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class StoreOptions(OutputOptions):
+    store: Store = None
+    endpoint: Endpoint = None
+    key_file: KeyFile = None
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class RequiredStoreOptions(StoreOptions):
+    store: RequiredStore = field()
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class RunOptions(OutputOptions):
+    """How `recover` and `site` carry out their plan."""
+
+    yes: Yes = False
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the diagnosis and the plan, and change nothing.")] = (
+        False
+    )
+    start_over: Annotated[
+        bool, typer.Option("--start-over", help="Discard an unfinished plan instead of continuing it.")
+    ] = False
+    namespace: Namespace = None
 
 
 def wants_json(output: str) -> bool:

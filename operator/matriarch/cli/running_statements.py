@@ -60,12 +60,10 @@ class InCluster:
 
 def show(target: AtUrl | InCluster, *, as_json: bool) -> None:
     activity = target.read()
-    if as_json:
-        out.show_document(to_document(activity))
-        return
     empty = "No statement is running" + (" in the sessions that could be read." if activity.skipped else ".")
     notes = [gap.note for gap in activity.skipped] + ([] if activity.has_query_text else [_NO_TEXT])
-    out.show_text(_table(activity.statements) if activity.statements else empty, notes)
+    text = _table(activity.statements) if activity.statements else empty
+    out.show_report(to_document(activity), text, notes, ok=True, as_json=as_json)
 
 
 def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: bool) -> None:
@@ -75,16 +73,11 @@ def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: 
             "the process may have started another statement."
         )
     activity = target.read()
-    statement = terminal.call_or_exit(lambda: activity.cancellable(statement_id))
+    statement = activity.cancellable(statement_id)
     terminal.note(_table([statement]))
     terminal.confirm("Cancel this statement? Its client gets an error, and its transaction fails.", yes=yes)
     result = target.cancel(statement_id)
-    if as_json:
-        out.show_document(to_document(result))
-    else:
-        out.show_text(terminal.printable(result.message))
-    if not result.ended:
-        raise SystemExit(terminal.Exit.DEGRADED)
+    out.show_report(to_document(result), terminal.printable(result.message), ok=result.ended, as_json=as_json)
 
 
 def _table(statements: Sequence[RunningStatement]) -> str:

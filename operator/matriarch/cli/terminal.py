@@ -24,6 +24,8 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 
 T = TypeVar("T")
 
+NOTHING_LEFT = "no partial results were left behind"
+
 
 class Exit(IntEnum):
     """Exit codes. DEGRADED means unhealthy or failed; UNREACHABLE means that a server did not respond."""
@@ -74,6 +76,22 @@ def note(text: str) -> None:
     sys.stderr.flush()
 
 
+def warn(*warnings: str) -> None:
+    for warning in warnings:
+        note(f"warning: {printable(warning)}")
+
+
+class ProgressNotes:
+    """Prints the message of each poll, unless it is empty or repeats the last one."""
+
+    last = ""
+
+    def update(self, message: str) -> None:
+        if message and printable(message) != self.last:
+            self.last = printable(message)
+            note(self.last)
+
+
 def show(text: str) -> None:
     """Print a line. Characters that the locale lacks are shown as escapes."""
     encoding = sys.stdout.encoding or "utf-8"
@@ -82,6 +100,13 @@ def show(text: str) -> None:
 
 def show_json(value: Any) -> None:
     show(json.dumps(value, indent=2, ensure_ascii=(sys.stdout.encoding or "").lower() != "utf-8"))
+
+
+def show_result(document: Any, text: str, *, as_json: bool) -> None:
+    if as_json:
+        show_json(document)
+    else:
+        show(text)
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -115,20 +140,12 @@ def _paint(text: str, code: int) -> str:
     return f"\x1b[{code}m{text}\x1b[0m" if colour() else text
 
 
-def call_or_exit(work: Callable[[], T]) -> T:
-    """Return the result of `work`. On a MatriarchError, print it and exit."""
-    try:
-        return work()
-    except MatriarchError as error:
-        fail(error)
-
-
 def run(
     work: Coroutine[Any, Any, T],
     *,
     line: Callable[[], str] | None = None,
     stop: Callable[[], None] | None = None,
-    interrupted: str = "no partial results were left behind",
+    interrupted: str = NOTHING_LEFT,
 ) -> T:
     """Run `work` to completion, showing `line()` as progress after 2 s.
 

@@ -6,15 +6,18 @@ import atexit
 import copy
 import functools
 import gc
+import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any
+from dataclasses import is_dataclass
+from typing import Annotated, Any, get_type_hints
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
-from matriarch.cli.terminal import usage
+from matriarch.cli.terminal import fail, usage
+from matriarch.common.errors import MatriarchError
 
 
 class App(typer.Typer):
@@ -41,7 +44,8 @@ class App(typer.Typer):
         return typer.Typer.__call__(app, **settings)
 
     def command(self, name: str | None = None, **settings: Any) -> Callable[[Any], Any]:
-        return super().command(name, cls=_Command, **settings)
+        register = super().command(name, cls=_Command, **settings)
+        return lambda function: register(_Callback(function)).function
 
     def add_section(self, heading: str, commands: Mapping[str, Callable[..., None] | App]) -> None:
         """Add commands by name. The help lists them under `heading`, in this order."""
@@ -50,6 +54,38 @@ class App(typer.Typer):
                 self.add_typer(command, name=name, rich_help_panel=heading)
             else:
                 self.command(name, rich_help_panel=heading)(command)
+
+
+class _Callback:
+    """A command's function as Typer sees it: each field of a dataclass parameter is an option of its own."""
+
+    def __init__(self, function: Callable[..., None]) -> None:
+        self.function = function
+        self.__name__, self.__doc__, self.__annotations__ = function.__name__, function.__doc__, {}
+
+    @property
+    def __signature__(self) -> inspect.Signature:
+        flat: list[inspect.Parameter] = []
+        for each in _parameters(self.function):
+            flat += _parameters(each.annotation) if _is_group(each) else [each]
+        return inspect.Signature(sorted(flat, key=lambda each: each.name == "output"))  # The help lists it last.
+
+    def __call__(self, **values: Any) -> None:
+        for each in _parameters(self.function):
+            if _is_group(each):
+                fields = {field.name: values.pop(field.name) for field in _parameters(each.annotation)}
+                values[each.name] = each.annotation(**fields)
+        self.function(**values)
+
+
+def _is_group(parameter: inspect.Parameter) -> bool:
+    return is_dataclass(parameter.annotation)
+
+
+@functools.cache
+def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
+    types, parameters = get_type_hints(function, include_extras=True), inspect.signature(function).parameters
+    return [each.replace(annotation=types[name], kind=each.KEYWORD_ONLY) for name, each in parameters.items()]
 
 
 class _Group(TyperGroup):
@@ -85,8 +121,11 @@ class _Command(TyperCommand):
             context = None  # 0.3.0 had the option only on these commands, and read it as kubectl does.
         if "" in (file, context):  # as in --context=$UNSET, which must not select the current context
             usage("--context or --kubeconfig is empty. Check for an unset shell variable.")
-        with using(KubeconfigChoice(file, context, ctx.params.get("namespace"))):
-            return super().invoke(ctx)
+        try:
+            with using(KubeconfigChoice(file, context, ctx.params.get("namespace"))):
+                return super().invoke(ctx)
+        except MatriarchError as error:  # raised outside the main work, for example by a bad store URL or key file
+            fail(error)
 
 
 @functools.cache

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
-from matriarch.cli.terminal import Exit, note, printable, show, show_json, table
+from matriarch.cli.terminal import Exit, note, printable, show, show_json, table, warn
 from matriarch.reports.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
 
 
 def show_transactions(listing: TransactionList, as_json: bool) -> None:
-    _warn(listing.warnings)
+    warn(*listing.warnings)
     if as_json:
         show_json(asdict(listing))
     elif not listing.transactions:
@@ -34,7 +34,7 @@ def _changes(transaction: ListedTransaction) -> str:
 
 def show_undo(result: UndoResult, samples: Sequence[RowSample], as_json: bool) -> None:
     """Print a preview or an outcome. Exit with 1 if conflicts stopped the undo."""
-    _warn(result.warnings)
+    warn(*result.warnings)
     if as_json:
         show_json({**asdict(result), "samples": [asdict(sample) for sample in samples]})
     else:
@@ -81,8 +81,3 @@ def _values(row: Mapping[str, str | None] | None) -> str:
     if row is None:
         return "no row"
     return printable(", ".join(f"{name}={'NULL' if value is None else repr(value)}" for name, value in row.items()))
-
-
-def _warn(warnings: Sequence[str]) -> None:
-    for warning in warnings:
-        note(f"warning: {printable(warning)}")

@@ -9,7 +9,6 @@ from typer.testing import CliRunner
 from matriarch.cli.kubernetes import kubeconfig, online_import
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
-from matriarch.common.errors import Unavailable
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 
@@ -48,6 +47,6 @@ def test_the_wait_ends_at_the_timeout(monkeypatch):
     stuck, kube = {"metadata": {"name": "orders"}}, AsyncMock()
     kube.list.return_value, kube.get.return_value = [stuck], stuck
     monkeypatch.setattr(online_import, "call", lambda work, *_, **__: asyncio.run(work(kube, "shop")))
-    with pytest.raises(Unavailable, match="timed out"):
-        CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
+    done = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
+    assert (done.exit_code, "timed out" in done.stderr) == (Exit.UNREACHABLE, True)
     kube.delete.assert_not_called()

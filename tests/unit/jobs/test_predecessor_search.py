@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import listing
 from matriarch.common.errors import Refused
 from matriarch.decide.restore.predecessor import BootstrapRequest, Choice, choose
@@ -222,12 +223,12 @@ def test_a_long_history_fits_in_the_result(store):
 def test_the_listing_shows_dates_and_sizes_of_folders(store, capsys):
     store.back_up(1, "a")
     store.archive(1, "a", 3, age_hours=48)
-    listing.backups(str(store.root), endpoint=None, key_files=[], as_json=True)
+    listing.backups(StoreOptions(store=str(store.root), output="json"))
     (folder,) = json.loads(capsys.readouterr().out)["folders"]
     assert folder["storedSize"] == sum(path.stat().st_size for path in store.root.rglob("*") if path.is_file())
     assert (folder["folder"], folder["backups"]) == (store.name(1), 1)
     with pytest.raises(SystemExit):
-        listing.backups(str(store.root), endpoint=None, key_files=[], as_json=False)
+        listing.backups(StoreOptions(store=str(store.root)))
     printed = capsys.readouterr()
     assert printed.out == f"{store.root}/{store.name(1)}\n"
     assert folder["firstWrite"][:10] in printed.err

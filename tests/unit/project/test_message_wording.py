@@ -19,6 +19,7 @@ from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
+from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import listing, recovery_window
 from matriarch.cli.terminal import Exit
 from matriarch.common import pki
@@ -104,10 +105,10 @@ def test_the_exit_code_of_a_listing_follows_the_state(store: LocalDirectory, mon
     manifest = add(store, 1)
     state_of = listing._state
     monkeypatch.setattr(listing, "_state", lambda *args: state_of(*args)._replace(text="any wording"))
-    listing.backups(store.address, endpoint=None, key_files=[], as_json=True)
+    listing.backups(StoreOptions(store=store.address, output="json"))
     store.delete(manifest.body.object.path)
     with pytest.raises(SystemExit) as raised:
-        listing.backups(store.address, endpoint=None, key_files=[], as_json=True)
+        listing.backups(StoreOptions(store=store.address, output="json"))
     assert raised.value.code == Exit.DEGRADED
 
 

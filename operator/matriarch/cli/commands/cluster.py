@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Namespace, wants_json
+from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Namespace, Yes, wants_json
 
 PromotionTimeout = Annotated[float, typer.Option("--timeout", min=1, help="Maximum time to wait, in seconds.")]
 
@@ -49,7 +49,7 @@ def promote(
             "lost.",
         ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     namespace: Namespace = None,
     timeout: PromotionTimeout = PROMOTION_TIMEOUT,
     output: Json = "text",

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from matriarch.cli.commands.switchover import interrupt_message, request_promotion
+from matriarch.cli.commands.switchover import instance_status, interrupt_message, request_promotion
 from matriarch.cli.kubernetes import cluster
-from matriarch.cli.terminal import confirm, note, printable, show, show_json
+from matriarch.cli.terminal import confirm, note, printable, show_result
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.decide.ha import lease_codec
@@ -49,10 +49,11 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool, timeo
         return result
 
     result = cluster.call(ask, namespace, interrupted=interrupt_message(name, TAKEOVER))
-    if as_json:
-        show_json(result)
-    else:
-        show(printable(f"{result.get('message')} The cluster's PossibleLoss condition shows what may have been lost."))
+    show_result(
+        result,
+        printable(f"{result.get('message')} The cluster's PossibleLoss condition shows what may have been lost."),
+        as_json=as_json,
+    )
 
 
 def plan_takeover(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
@@ -63,17 +64,11 @@ def plan_takeover(obj: Object, instance: str, lease: LeaseState | None) -> Takeo
             f"The primary {status['primary']} accepts writes. Omit --force to switch over without data loss.",
             reason="PrimaryServes",
         )
-    known = {i["name"]: i for i in status.get("instanceStatuses") or ()}
-    if instance not in known:
-        raise Refused(
-            f"{name} has no instance {instance}. Its instances are: {', '.join(known) or 'none yet'}.",
-            reason="NotFound",
-        )
+    lsn = parse_lsn(instance_status(obj, instance).get("lsn") or "0/0")
     lead = status.get("leadership") or {}
     if not lead.get("epoch"):
         raise Refused(f"{name} has never had a primary.", reason="NoPrimary")
     wal = lease.wal if lease is not None and lease.epoch == lead["epoch"] else None
-    lsn = parse_lsn(known[instance].get("lsn") or "0/0")
     return TakeoverChoice(
         instance, str(lead.get("holder")), int(lead["epoch"]), lsn, wal.lsn if wal is not None else None
     )

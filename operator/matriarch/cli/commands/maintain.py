@@ -76,9 +76,4 @@ def maintain(
 
         options = Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint)
         report = maintain_database(url or terminal.usage(NO_DATABASE), options)
-    if as_json:
-        out.show_document(to_document(report))
-    else:
-        out.show_text(format_report(report))
-    if report.result != "Clean":
-        raise SystemExit(terminal.Exit.DEGRADED)
+    out.show_report(to_document(report), format_report(report), ok=report.result == "Clean", as_json=as_json)

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from matriarch.cli.options import Endpoint, Json, KeyFile, wants_json
+from matriarch.cli.options import Endpoint, Json, KeyFile, OutputOptions, StoreOptions, Yes, wants_json
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
+
+if TYPE_CHECKING:
+    from matriarch.cli.standalone.migrate import Target
 
 migrate_app = App("Check and deploy schema migrations.")
 
@@ -36,43 +40,41 @@ Placeholders = Annotated[
 ]
 
 
-def _values(placeholders: list[str] | None) -> dict[str, str]:
-    parts = [placeholder.partition("=") for placeholder in placeholders or []]
-    if not all(name and sign for name, sign, _ in parts):
-        usage("--placeholder takes NAME=VALUE.")
-    return {name: value for name, _, value in parts}
+@dataclass(frozen=True, kw_only=True, repr=False)
+class MigrationOptions(OutputOptions):
+    migrations: Directory = _DEFAULT_DIRECTORY
+    tool: ToolName = "prisma"
+    placeholder: Placeholders = None
+
+    def target(self, url: str) -> Target:
+        from matriarch.cli.standalone.migrate import Target
+
+        parts = [placeholder.partition("=") for placeholder in self.placeholder or []]
+        if not all(name and sign for name, sign, _ in parts):
+            usage("--placeholder takes NAME=VALUE.")
+        return Target(url, self.migrations, self.tool, {name: value for name, _, value in parts})
 
 
-def _database_url(url: str | None) -> str:
+def required_url(url: str | None) -> str:
     return url or os.environ.get("DATABASE_URL") or usage("No database is given. Add --url, or export DATABASE_URL.")
 
 
 @migrate_app.command()
-def status(
-    url: Url = None,
-    migrations: Directory = _DEFAULT_DIRECTORY,
-    tool: ToolName = "prisma",
-    placeholder: Placeholders = None,
-    output: Json = "text",
-) -> None:
+def status(*, url: Url = None, options: MigrationOptions) -> None:
     """Compare the migrations with the database, and list the risky statements of the pending ones.
 
     Exits with 1 if a migration is pending, failed, changed or missing.
     """
     from matriarch.cli.standalone import migrate
 
-    migrate.status(
-        migrate.Target(_database_url(url), migrations, tool, _values(placeholder)), as_json=wants_json(output)
-    )
+    migrate.status(options.target(required_url(url)), as_json=options.as_json)
 
 
 @migrate_app.command()
 def deploy(
     *,
     url: Url = None,
-    migrations: Directory = _DEFAULT_DIRECTORY,
-    tool: ToolName = "prisma",
-    placeholder: Placeholders = None,
+    options: MigrationOptions,
     store: Annotated[
         str | None,
         typer.Option(help="Where to store the backup: an s3://, gs:// or azure:// URL, or a directory."),
@@ -98,7 +100,6 @@ def deploy(
         float, typer.Option(min=0, max=_MAX_TIMEOUT, help="Seconds that a statement may run. 0: no limit.")
     ] = 3600,
     wait_timeout: Annotated[float, typer.Option(min=0, help="Seconds to wait for another deploy to finish.")] = 600,
-    output: Json = "text",
 ) -> None:
     """Back up the database and apply the pending migrations.
 
@@ -111,12 +112,13 @@ def deploy(
     from matriarch.cli.standalone import migrate
     from matriarch.migrations.database import Timeouts
 
-    target = migrate.Target(_database_url(url), migrations, tool, _values(placeholder))
+    target = options.target(required_url(url))
     backup = None
     if store is not None:
         from matriarch.cli.standalone.migration_backup import MigrationBackup
 
-        backup = MigrationBackup(store, endpoint, key_file or [], unencrypted=unencrypted, scratch=scratch)
+        destination = StoreOptions(store=store, endpoint=endpoint, key_file=key_file)
+        backup = MigrationBackup(destination, unencrypted=unencrypted, scratch=scratch)
     migrate.deploy(
         target,
         backup,
@@ -124,7 +126,7 @@ def deploy(
         allow_destructive=allow_destructive or [],
         allow_missing=allow_missing,
         timeouts=Timeouts(lock_timeout, statement_timeout, wait_timeout),
-        as_json=wants_json(output),
+        as_json=options.as_json,
     )
 
 
@@ -143,10 +145,7 @@ def resolve(
         typer.Option(metavar="NAME", help="Let this file run, although it is skipped or another tool records it."),
     ] = None,
     url: Url = None,
-    migrations: Directory = _DEFAULT_DIRECTORY,
-    tool: ToolName = "prisma",
-    placeholder: Placeholders = None,
-    output: Json = "text",
+    options: MigrationOptions,
 ) -> None:
     """Correct the history, as after a failed migration.
 
@@ -159,9 +158,9 @@ def resolve(
 
     given: dict[Resolution, list[str] | None] = {"applied": applied, "rolled-back": rolled_back, "pending": pending}
     migrate.resolve(
-        migrate.Target(_database_url(url), migrations, tool, _values(placeholder)),
+        options.target(required_url(url)),
         [(name, resolution) for resolution, names in given.items() for name in names or []],
-        as_json=wants_json(output),
+        as_json=options.as_json,
     )
 
 
@@ -179,10 +178,7 @@ def adopt(
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be recorded.")] = False,
     url: Url = None,
-    migrations: Directory = _DEFAULT_DIRECTORY,
-    tool: ToolName = "prisma",
-    placeholder: Placeholders = None,
-    output: Json = "text",
+    options: MigrationOptions,
 ) -> None:
     """Take over an existing database from another migration tool.
 
@@ -193,31 +189,24 @@ def adopt(
     from matriarch.cli.standalone import migrate
 
     migrate.adopt(
-        migrate.Target(_database_url(url), migrations, tool, _values(placeholder)),
+        options.target(required_url(url)),
         up_to=up_to,
         table=table,
         allow_missing=allow_missing,
         dry_run=dry_run,
-        as_json=wants_json(output),
+        as_json=options.as_json,
     )
 
 
 @migrate_app.command()
-def reset(
-    url: ExplicitUrl,
-    migrations: Directory = _DEFAULT_DIRECTORY,
-    tool: ToolName = "prisma",
-    placeholder: Placeholders = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    output: Json = "text",
-) -> None:
+def reset(url: ExplicitUrl, options: MigrationOptions, yes: Yes = False) -> None:
     """Erase a development database and apply all migrations again.
 
     The database must have been marked with mark-development.
     """
     from matriarch.cli.standalone import migrate
 
-    migrate.reset(migrate.Target(url, migrations, tool, _values(placeholder)), yes=yes, as_json=wants_json(output))
+    migrate.reset(options.target(url), yes=yes, as_json=options.as_json)
 
 
 @migrate_app.command()

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from matriarch.cli import modes
-from matriarch.cli.options import Json, Name, Namespace, wants_json
+from matriarch.cli.options import Json, Name, Namespace, Yes, wants_json
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 
@@ -59,13 +59,12 @@ def run_action(
             "for the result; by default, as long as the Import makes progress.",
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     namespace: Namespace = None,
     output: Json = "text",
 ) -> None:
     action, as_json = str(context.info_name), wants_json(output)
-    modes.refuse_url_as_name(name, "--to")
-    modes.refuse_unused_kubeconfig(name)
+    modes.check_name(name, "--to")
     if name is not None and to is None:
         modes.refuse(context, _URLS_ONLY)
 

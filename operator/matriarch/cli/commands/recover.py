@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from matriarch.cli.options import ClusterName, Json, Namespace, wants_json
+from matriarch.cli.options import ClusterName, RunOptions
 from matriarch.cli.terminal import usage
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.recover.diagnosis import Request, Scenario
@@ -17,9 +17,6 @@ if TYPE_CHECKING:
     from matriarch.cli.kubernetes.pod_client import PodClient
     from matriarch.decide.recover.steps import Plan
 
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the diagnosis and the plan, and change nothing.")]
-StartOver = Annotated[bool, typer.Option("--start-over", help="Discard an unfinished plan instead of continuing it.")]
 StepTimeout = Annotated[float, typer.Option("--timeout", min=1, max=604_800, help="Seconds to wait for one step.")]
 
 _ONLY_FOR = {
@@ -52,12 +49,9 @@ def recover(
     evidence_directory: Annotated[
         Path, typer.Option("--evidence-dir", help="Where to save logs and sessions after an attack.")
     ] = Path(),
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    start_over: StartOver = False,
+    *,
+    options: RunOptions,
     timeout: StepTimeout = 86400.0,
-    namespace: Namespace = None,
-    output: Json = "text",
 ) -> None:
     """Recover a cluster from corruption, a hardware failure, a lost site or ransomware.
 
@@ -65,7 +59,7 @@ def recover(
     interrupted one. It ends with the recovery time and the data loss, beside the cluster's objectives.
     """
     from matriarch.cli.recover.diagnose import diagnose
-    from matriarch.cli.recover.runner import RunOptions, run_procedure
+    from matriarch.cli.recover.runner import run_procedure
     from matriarch.decide.recover.plan import plan_recovery
 
     request = Request(
@@ -96,16 +90,7 @@ def recover(
     async def plan(kube: PodClient, here: str) -> Plan:
         return plan_recovery(request, await diagnose(kube, here, request))
 
-    options = RunOptions(
-        namespace=namespace,
-        yes=yes,
-        dry_run=dry_run,
-        start_over=start_over,
-        timeout=timeout,
-        as_json=wants_json(output),
-        evidence_directory=evidence_directory,
-    )
-    run_procedure(name, scenario, arguments, plan, options)
+    run_procedure(name, scenario, arguments, plan, options, timeout, evidence_directory)
 
 
 def _parse_time(text: str) -> datetime:

@@ -8,9 +8,8 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.commands.migrate import ToolName, Url
-from matriarch.cli.options import Endpoint, KeyFile
-from matriarch.cli.terminal import usage
+from matriarch.cli.commands.migrate import ToolName, Url, required_url
+from matriarch.cli.options import Endpoint, KeyFile, RequiredStore
 
 Port = Annotated[
     int, typer.Option("--port", min=0, max=65535, help="Port on the loopback interface, or 0 for any free one.")
@@ -20,7 +19,7 @@ Port = Annotated[
 def serve(
     *,
     url: Url = None,
-    store: Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")],
+    store: RequiredStore,
     migrations: Annotated[
         Path | None,
         typer.Option("--migrations", help="Directory of the migrations. Defaults to prisma/migrations, if it exists."),
@@ -42,7 +41,7 @@ def serve(
     The server listens only on localhost and asks for no token. It takes a backup at each time of BACKUP_SCHEDULE
     (default "0 2 * * *" in UTC, or "off"), and keeps those backups for BACKUP_RETENTION_DAYS (default 30).
     """
-    url = url or os.environ.get("DATABASE_URL") or usage("No database is given. Add --url, or export DATABASE_URL.")
+    url = required_url(url)
     from matriarch.cli.serve import server, settings
 
     server.run(

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from matriarch.cli.commands.recover import DryRun, StartOver, StepTimeout, Yes
-from matriarch.cli.options import Json, Namespace, wants_json
+from matriarch.cli.commands.recover import StepTimeout
+from matriarch.cli.options import RunOptions
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 from matriarch.decide.recover.diagnosis import Request, Scenario, SiteAddress
@@ -48,16 +48,13 @@ def move_primary(
     dns_name: Annotated[
         str, typer.Option("--dns-name", help="A name for external-dns to point at the primary.", show_default=False)
     ] = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    start_over: StartOver = False,
+    *,
+    options: RunOptions,
     timeout: StepTimeout = 3600.0,
-    namespace: Namespace = None,
-    output: Json = "text",
 ) -> None:
     from matriarch.cli.kubernetes.kubeconfig import connect
     from matriarch.cli.recover.diagnose import diagnose, diagnose_peer
-    from matriarch.cli.recover.runner import RunOptions, run_procedure
+    from matriarch.cli.recover.runner import run_procedure
     from matriarch.decide.site.plan import plan_failover, plan_switchover
 
     planned = context.info_name == "switchover"
@@ -67,7 +64,9 @@ def move_primary(
         diagnosis = await diagnose(kube, here, request)
         if source or source_context or source_namespace:
             async with connect(source_context) as other:
-                address = SiteAddress(source_context, source_namespace or namespace or other.namespace, source or name)
+                address = SiteAddress(
+                    source_context, source_namespace or options.namespace or other.namespace, source or name
+                )
                 diagnosis = replace(diagnosis, peer=await diagnose_peer(other, address, kube, here, name))
         elif planned:
             usage("Name the current primary cluster with --from, --from-context or --from-namespace.")
@@ -80,12 +79,4 @@ def move_primary(
         "--service": service,
         "--dns-name": dns_name,
     }
-    options = RunOptions(
-        namespace=namespace,
-        yes=yes,
-        dry_run=dry_run,
-        start_over=start_over,
-        timeout=timeout,
-        as_json=wants_json(output),
-    )
-    run_procedure(name, "switchover" if planned else Scenario.SITE, arguments, plan, options)
+    run_procedure(name, "switchover" if planned else Scenario.SITE, arguments, plan, options, timeout)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import Any
 
 from matriarch.cli.kubernetes import cluster
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.options import PROMOTION_TIMEOUT
-from matriarch.cli.terminal import note, printable, show, show_json
+from matriarch.cli.terminal import ProgressNotes, note, printable, show_result
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.kube.client import Kube, Object
@@ -29,8 +28,7 @@ def switchover(name: str, to: str | None, namespace: str | None, *, timeout: flo
     async def work(kube: Kube, here: str) -> Object:
         obj = await with_current_status(kube, await cluster.get_replicated_cluster(kube, here, name))
         target = to or best_replica(obj)
-        if (problem := check_target(obj, target)) is not None:
-            raise problem
+        check_target(obj, target)
         # The controller handles each value once. The timestamp makes a repeated request distinct.
         request = f"{target}@{int(time.time())}"
         result = await request_promotion(kube, here, name, SWITCHOVER, request, timeout)
@@ -39,10 +37,7 @@ def switchover(name: str, to: str | None, namespace: str | None, *, timeout: flo
         return result
 
     result = cluster.call(work, namespace, interrupted=interrupt_message(name, SWITCHOVER))
-    if as_json:
-        show_json(result)
-    else:
-        show(printable(result.get("message") or f"{result.get('to')} is primary."))
+    show_result(result, printable(result.get("message") or f"{result.get('to')} is primary."), as_json=as_json)
 
 
 def interrupt_message(name: str, annotation: str) -> str:
@@ -60,40 +55,46 @@ async def request_promotion(
 
     Raises Unavailable on timeout, after withdrawing the request if the operator has not started it.
     """
-    await _annotate(kube, namespace, name, annotation, request)
+    await cluster.annotate(kube, namespace, name, annotation, request)
     note(printable(f"requested the promotion of {request.partition('@')[0]}"))
-    try:
-        return await wait_for_result(kube, namespace, name, _HANDLED[annotation], request, timeout)
-    except RequestIgnored as error:
-        # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
-        await _annotate(kube, namespace, name, annotation, None)
-        raise Unavailable(
-            f"{error} Check that the operator is running. The request was withdrawn, which does not stop a promotion "
-            "that has just started."
-        ) from None
+    progress = ProgressNotes()
+    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
+        status = found.get("status", {})
+        result: Object = status.get("switchover") or {}
+        if (status.get("handled") or {}).get(_HANDLED[annotation]) == request:
+            if result.get("state") != "running":
+                return result
+            progress.update(f"{result.get('to')} is taking over")
+    if progress.last:
+        raise Unavailable(f"The promotion is still in progress after {timeout:g} s; see `matriarch status {name}`.")
+    # Otherwise the primary could change, or writes be lost, hours later when the operator returns.
+    await cluster.annotate(kube, namespace, name, annotation, None)
+    raise Unavailable(
+        f"The operator did not respond within {timeout:g} s; see `matriarch status {name}`. Check that the operator is "
+        "running. The request was withdrawn, which does not stop a promotion that has just started."
+    )
 
 
-async def _annotate(kube: Kube, namespace: str, name: str, annotation: str, request: str | None) -> None:
-    await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: request}}})
+def instance_status(obj: Object, instance: str) -> Object:
+    """Raises Refused if the cluster has no such instance."""
+    known: dict[str, Object] = {i["name"]: i for i in obj.get("status", {}).get("instanceStatuses") or ()}
+    if instance not in known:
+        name, others = obj["metadata"]["name"], ", ".join(known) or "none yet"
+        raise Refused(f"{name} has no instance {instance}. Its instances are: {others}.", reason="NotFound")
+    return known[instance]
 
 
-def check_target(obj: Object, target: str) -> Refused | None:
-    """Return the error if the cluster object already shows that `target` cannot be promoted."""
-    name, status = obj["metadata"]["name"], obj.get("status", {})
-    known = [i["name"] for i in status.get("instanceStatuses") or ()]
-    if target not in known:
-        return Refused(
-            f"{name} has no instance {target}. Its instances are: {', '.join(known) or 'none yet'}.", reason="NotFound"
-        )
-    if status.get("primary") == target:
-        return Refused(f"{target} is already the primary.", reason="AlreadyPrimary")
+def check_target(obj: Object, target: str) -> None:
+    """Raise Refused if the cluster object already shows that `target` cannot be promoted."""
+    instance_status(obj, target)
+    if obj["status"].get("primary") == target:
+        raise Refused(f"{target} is already the primary.", reason="AlreadyPrimary")
     for part in NEVER_PRIMARY:
         if target in _instances_in(obj, part):
-            return Refused(
+            raise Refused(
                 f"{target} cannot become the primary, because it is listed in spec.replication.{part}.",
                 reason="NeverPrimary",
             )
-    return None
 
 
 def best_replica(obj: Object) -> str:
@@ -122,31 +123,3 @@ def _replication(obj: Object) -> Any:
 
 def _instances_in(obj: Object, part: str) -> set[str]:
     return {each["instance"] for each in _replication(obj).get(part) or ()}
-
-
-class RequestIgnored(Unavailable):
-    """The operator did not acknowledge the request in time."""
-
-
-async def wait_for_result(kube: Kube, namespace: str, name: str, kind: str, request: str, timeout: float) -> Object:
-    """Poll until the request has finished, and return `status.switchover`. `kind` is a field of `status.handled`.
-
-    Raises RequestIgnored if the operator does not respond, or Unavailable if it started but did not finish in time.
-    """
-    heard, until = False, time.monotonic() + timeout
-    while time.monotonic() < until:
-        try:
-            status: Any = (await cluster.get_cluster(kube, namespace, name)).get("status", {})
-        except Unavailable:  # the API server may be back soon
-            status = {}
-        result: Object = status.get("switchover") or {}
-        if (status.get("handled") or {}).get(kind) == request:
-            if result.get("state") != "running":
-                return result
-            if not heard:
-                note(printable(f"{result.get('to')} is taking over"))
-            heard = True
-        await asyncio.sleep(POLL_SECONDS)
-    if heard:
-        raise Unavailable(f"The promotion is still in progress after {timeout:g} s; see `matriarch status {name}`.")
-    raise RequestIgnored(f"The operator did not respond within {timeout:g} s; see `matriarch status {name}`.")

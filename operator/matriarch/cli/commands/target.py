@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from typing import Annotated
 
 import typer
 
 from matriarch.cli import modes
+from matriarch.cli.options import Name, Namespace, OutputOptions
 from matriarch.cli.terminal import usage
 
 Url = Annotated[
@@ -17,10 +19,23 @@ Url = Annotated[
 NO_DATABASE = "No database is given. Name a cluster, add --url, or export DATABASE_URL."
 
 
+@dataclass(frozen=True, kw_only=True, repr=False)
+class TargetOptions(OutputOptions):
+    name: Name = None
+    url: Url = None
+    namespace: Namespace = None
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        database_url(self.name, self.url, self.namespace)
+
+    def require_url(self) -> str:
+        return database_url(self.name, self.url, self.namespace) or usage(NO_DATABASE)
+
+
 def database_url(name: str | None, url: str | None, namespace: str | None) -> str | None:
     """Return the URL, or None if there is none or the command works on the cluster `name`."""
-    modes.refuse_url_as_name(name, "--url")
-    modes.refuse_unused_kubeconfig(name)
+    modes.check_name(name, "--url")
     if name is not None:
         if url is not None:
             usage("Give either NAME, for a cluster in Kubernetes, or --url.")

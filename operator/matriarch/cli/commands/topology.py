@@ -6,11 +6,10 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli import modes
+from matriarch.cli import modes, terminal
 from matriarch.cli.commands.target import NO_DATABASE, database_url
-from matriarch.cli.commands.topology_export import export
 from matriarch.cli.options import Json, Name, Namespace, wants_json
-from matriarch.cli.terminal import usage
+from matriarch.cli.terminal import usage, warn
 from matriarch.cli.tree import App
 
 topology_app = App("Convert a database to multi-primary or sharded.")
@@ -82,4 +81,34 @@ def plan(
         command.plan_url(url or usage(NO_DATABASE), options, as_json=as_json)
 
 
-topology_app.command()(export)
+@topology_app.command()
+def export(
+    sources: Annotated[
+        list[str], typer.Option("--from", help="postgresql:// URL of the coordinator. For writers, repeat it for each.")
+    ],
+    to: Annotated[str, typer.Option("--to", help="postgresql:// URL of an ordinary database with the same tables.")],
+    replace: Annotated[bool, typer.Option("--replace", help="Delete the target's rows, such as seed rows.")] = False,
+    output: Json = "text",
+) -> None:
+    """Copy all rows back into an ordinary database.
+
+    Stop the application, and deploy its migrations on the target first. Every table is compared before the commit, and
+    either all rows are copied or none. The source is not changed.
+    """
+    from matriarch.common.progress import ProgressTracker
+    from matriarch.sql.server import Server
+    from matriarch.topology.export import run
+
+    tracker, as_json = ProgressTracker(), wants_json(output)
+    *origins, target = [Server.from_url(url) for url in (*sources, to)]
+    result = terminal.run(
+        run.export(origins, target, tracker, replace=replace),
+        line=lambda: f"{tracker.current}: {tracker.note}".removesuffix(": "),
+        interrupted="either all rows were copied or none",
+    )
+    if as_json:
+        terminal.show_json({"rows": result.rows, "warnings": result.warnings})
+        return
+    terminal.show(terminal.table(("TABLE", "ROWS"), ((name, f"{rows:,}") for name, rows in result.rows.items())))
+    terminal.show(f"Copied and compared {sum(result.rows.values()):,} rows.")
+    warn(*result.warnings)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import ClusterName, Json, Namespace, Timeout, wants_json
+from matriarch.cli.options import ClusterName, Json, Namespace, Timeout, Yes, wants_json
 from matriarch.cli.tree import App
 
 writers_app = App("Compare and repair writers, or move the home writer.")
@@ -41,7 +41,7 @@ def compare(name: ClusterName, namespace: Namespace = None, output: Json = "text
 def repair(
     name: ClusterName,
     source: Annotated[str, typer.Option("--from", help="The writer whose rows are kept, such as w1.")],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     namespace: Namespace = None,
     output: Json = "text",
     timeout: Timeout = 86400,

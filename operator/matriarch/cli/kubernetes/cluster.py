@@ -8,15 +8,16 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 
 from matriarch.cli import terminal
+from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.kubernetes.kubeconfig import connect, kubectl
 from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.terminal import Exit, ago, note, printable, show, show_json, table
+from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, show, show_json, show_result, table
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
@@ -91,6 +92,32 @@ async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Objec
     if known := ", ".join(member["cluster"] for member in members(found)):
         raise Refused(f"Each member of {name} has its own primary. Name one of them: {known}.", reason="HasMembers")
     return found
+
+
+async def poll(
+    kube: Kube, kind: str, namespace: str, name: str, timeout: float, interval: float | None = None
+) -> AsyncIterator[Object]:
+    """Yield the resource every `interval` seconds, and end after `timeout`. Raises Refused if it is deleted.
+
+    Polling continues while the API server is unavailable.
+    """
+    deadline, outage = time.monotonic() + timeout, ProgressNotes()
+    while time.monotonic() < deadline:
+        try:
+            found = await kube.get(kind, namespace, name)
+        except Unavailable as error:
+            outage.update(f"{error}; retrying, the operation continues in Kubernetes")
+        else:
+            if found is None:
+                raise Refused(f"{kind} {name} was deleted.", reason="NotFound")
+            outage = ProgressNotes()
+            yield found
+        await asyncio.sleep(interval or POLL_SECONDS)
+
+
+async def annotate(kube: Kube, namespace: str, name: str, annotation: str, value: str | None) -> Object:
+    """Set an annotation of a cluster, or remove it with None."""
+    return await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: value}}})
 
 
 def _readiness_label(obj: Object) -> str:
@@ -275,32 +302,30 @@ def _warnings(backup: Object) -> list[str]:
     return [terminal.printable(f"warning: {name}: {warning}") for warning in warnings]
 
 
-def make_backup(
-    name: str, namespace: str | None, *, store: str | None, method: str | None, jobs: int | None,
-    max_increments: int | None, max_rate: str | None, wait: bool, timeout: float, as_json: bool,
-) -> None:  # fmt: skip
-    """Create a Backup. `jobs` selects the directory format; pass None for a plain or physical backup."""
-    how: Object = {} if max_increments is None else {"incremental": {"maxIncrements": max_increments}}
-    if jobs is not None:
-        how |= {"format": "directory", "jobs": jobs}
-    if max_rate is not None:
-        how["maxRate"] = max_rate
+def make_backup(name: str, options: BackupOptions, *, is_method_given: bool) -> None:
+    how: Object = {"incremental": {"maxIncrements": options.max_increments}} if options.incremental else {}
+    if options.form == "directory":
+        how |= {"format": "directory", "jobs": options.jobs}
+    if options.max_rate is not None:
+        how["maxRate"] = options.max_rate
+    if options.store:
+        how["store"] = options.store
     obj: Object = {
         "apiVersion": API,
         "kind": "Backup",
         "metadata": {"name": f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {"cluster": name, "method": method or "logical", **how, **({"store": store} if store else {})},
+        "spec": {"cluster": name, "method": options.method, **how},
     }
 
     async def work(kube: Kube, here: str) -> Object:
-        if members(await get_cluster(kube, here, name)) and method is None and jobs is None:
+        if members(await get_cluster(kube, here, name)) and not is_method_given and options.form != "directory":
             obj["spec"]["method"] = "physical"  # a cluster with members has no other
         obj["metadata"]["namespace"] = here
         made = await kube.create(obj)
         note(f"requested backup {made['metadata']['name']}")
-        return await wait_for(kube, made, timeout) if wait else made
+        return await wait_for(kube, made, options.timeout) if options.wait else made
 
-    _report_result(call(work, namespace, interrupted=cancel_hint(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, options.namespace, interrupted=cancel_hint(obj)), options)
 
 
 def cancel_hint(obj: Object) -> str:
@@ -310,24 +335,24 @@ def cancel_hint(obj: Object) -> str:
     return f"if {kind} {name} was created, it continues in Kubernetes; `{cancel}` cancels it"
 
 
-def recovery_target(moment: Target) -> Object:
+def recovery_target(target: Target) -> Object:
     """Convert a target to a Restore's `recoveryTarget`. Kinds without a value go in `to`."""
-    return {moment.kind: moment.value} if moment.value else {"to": moment.kind}
+    return {target.kind: target.value} if target.value else {"to": target.kind}
 
 
 def make_restore(
-    cluster: str, wanted: str, namespace: str | None, *, to: str, in_place: bool, skip_safety: bool,
-    moment: Target | None, application: Mapping[str, str], max_rate: str | None, wait: bool, timeout: float,
-    as_json: bool, accept_data_loss: bool = False, database: str | None = None, tables: Object | None = None,
-) -> None:  # fmt: skip
-    """Create a Restore from the Backup `wanted` of `cluster` into the cluster `to`, new or in place.
+    cluster: str, wanted: str, target: Target | None, application: Mapping[str, str], options: RestoreOptions
+) -> None:
+    """Create a Restore from the Backup `wanted` of `cluster`, into a new cluster or in place.
 
-    `moment` is the recovery target. `application` holds the labels of workloads to stop during the restore, if any.
+    `application` holds the labels of workloads to stop during the restore, if any.
     """
+    to, database = options.new or cluster, options.only_database
+    tables = {"names": options.table, "intoSchema": options.into_schema} if options.table else None
     confirmed: Object = {
         "confirm": f"{to}/{database}" if database else to,
-        **({"skipSafetyBackup": True} if skip_safety else {}),
-        **({"acceptDataLoss": True} if accept_data_loss else {}),
+        **({"skipSafetyBackup": True} if options.skip_safety_backup else {}),
+        **({"acceptDataLoss": True} if options.accept_data_loss else {}),
         **({"applicationSelector": {"matchLabels": dict(application)}} if application else {}),
     }
     obj: Object = {
@@ -339,22 +364,22 @@ def make_restore(
             "target": {"cluster": to},
             **({"database": database} if database else {}),
             **({"tables": tables} if tables else {}),
-            **({"inPlace": confirmed} if in_place else {}),
-            **({"recoveryTarget": recovery_target(moment)} if moment is not None else {}),
-            **({"maxRate": max_rate} if max_rate is not None else {}),
+            **({"inPlace": confirmed} if options.in_place else {}),
+            **({"recoveryTarget": recovery_target(target)} if target is not None else {}),
+            **({"maxRate": options.max_rate} if options.max_rate is not None else {}),
         },
     }
 
     async def work(kube: Kube, here: str) -> Object:
         if await kube.get("Backup", here, wanted) is None:
-            source = await parent_or_self(kube, here, cluster) if in_place else cluster
+            source = await parent_or_self(kube, here, cluster) if options.in_place else cluster
             backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == source]
             chosen = records.find_backup(wanted, backups)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
         if tables:
             await get_cluster(kube, here, to)
-        elif not in_place and await kube.get("DatabaseCluster", here, to) is not None:
+        elif not options.in_place and await kube.get("DatabaseCluster", here, to) is not None:
             raise Refused(
                 f"DatabaseCluster {to} already exists. Choose another name with --as, or use --in-place to "
                 "replace its data.",
@@ -362,9 +387,9 @@ def make_restore(
             )
         obj["metadata"]["namespace"] = here
         made = await create_restore(kube, obj)
-        return await wait_for(kube, made, timeout) if wait else made
+        return await wait_for(kube, made, options.timeout) if options.wait else made
 
-    _report_result(call(work, namespace, interrupted=cancel_hint(obj)), wait=wait, as_json=as_json)
+    _report_result(call(work, options.namespace, interrupted=cancel_hint(obj)), options)
 
 
 async def create_restore(kube: Kube, restore: Object) -> Object:
@@ -386,30 +411,12 @@ async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
 
 
 async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
-    """Poll a Backup or Restore until it completes or fails, and print its progress.
-
-    Polling continues while the API server is unavailable. Raises Unavailable after `timeout` seconds.
-    """
-    kind, meta = obj["kind"], obj["metadata"]
-    last_note, end = "", time.monotonic() + timeout
-    while time.monotonic() < end:
-        try:
-            found = await kube.get(kind, meta["namespace"], meta["name"])
-        except Unavailable as error:
-            if last_note != str(error):
-                last_note = str(error)
-                note(terminal.printable(f"{last_note}; retrying, the operation continues in Kubernetes"))
-            await asyncio.sleep(POLL_SECONDS)
-            continue
-        if found is None:
-            raise Refused(f"{kind} {meta['name']} was deleted.", reason="NotFound")
+    """Wait until a Backup or Restore completes or fails, and print its progress. Raises Unavailable on timeout."""
+    kind, meta, progress = obj["kind"], obj["metadata"], ProgressNotes()
+    async for found in poll(kube, kind, meta["namespace"], meta["name"], timeout):
         if is_true(found, "Complete") or is_true(found, "Failed"):
             return found
-        text = terminal.printable(progress_line(found))
-        if text and text != last_note:
-            last_note = text
-            note(text)
-        await asyncio.sleep(POLL_SECONDS)
+        progress.update(progress_line(found))
     raise Unavailable(f"{kind} {meta['name']} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
@@ -426,12 +433,9 @@ def progress_line(obj: Object) -> str:
     return ": ".join(text for text in (step, message) if text) + until
 
 
-def _report_result(obj: Object, *, wait: bool, as_json: bool) -> None:
-    if as_json:
-        show_json(obj)
-    else:
-        show(obj["metadata"]["name"])
-    if not wait:
+def _report_result(obj: Object, options: BackupOptions | RestoreOptions) -> None:
+    show_result(obj, obj["metadata"]["name"], as_json=options.as_json)
+    if not options.wait:
         return
     verdict = condition(obj, "Failed") if is_true(obj, "Failed") else condition(obj, "Complete")
     note(terminal.printable(f"{verdict.get('reason', '')}: {verdict.get('message', '')}"))
@@ -444,11 +448,10 @@ def _report_result(obj: Object, *, wait: bool, as_json: bool) -> None:
 def restart(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, here: str) -> Object:
         await get_cluster(kube, here, name)
-        annotation = {RESTART: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}  # any value that the Pods do not have yet
-        return await kube.patch("DatabaseCluster", here, name, {"metadata": {"annotations": annotation}})
+        request = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"  # any value that the Pods do not have yet
+        return await annotate(kube, here, name, RESTART, request)
 
     patched = call(work, namespace)
-    if as_json:
-        show_json(patched)
-    else:
-        show(printable(f"Requested a rolling restart of {name}; see `matriarch status {name}`."))
+    show_result(
+        patched, printable(f"Requested a rolling restart of {name}; see `matriarch status {name}`."), as_json=as_json
+    )

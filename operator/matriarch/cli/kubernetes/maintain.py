@@ -8,9 +8,9 @@ import json
 import time
 from collections.abc import AsyncIterator, Sequence
 
-from matriarch.cli.kubernetes.cluster import call, condition, get_cluster
+from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, poll
 from matriarch.cli.kubernetes.kubeconfig import kubectl
-from matriarch.cli.terminal import note, printable
+from matriarch.cli.terminal import ProgressNotes, note, printable
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.maintenance.report import RunReport
@@ -75,12 +75,9 @@ async def _schedule(kube: Kube, namespace: str, name: str) -> AsyncIterator[Obje
 
 
 async def _wait(kube: Kube, namespace: str, name: str, request: str, timeout: float) -> RunReport:
-    end, shown = time.monotonic() + timeout, None
-    while time.monotonic() < end:
-        await asyncio.sleep(POLL_SECONDS)
-        schedule = await kube.get(KIND, namespace, name)
-        if schedule is None:
-            raise Refused(f"MaintenanceSchedule {name} was deleted.", reason="NotFound")
+    progress = ProgressNotes()
+    await asyncio.sleep(POLL_SECONDS)  # Let the controller update Ready.
+    async for schedule in poll(kube, KIND, namespace, name, timeout, POLL_SECONDS):
         status, ready = schedule.get("status") or {}, condition(schedule, "Ready")
         for report in status.get("reports") or ():
             if report.get("request") == request:
@@ -89,8 +86,8 @@ async def _wait(kube: Kube, namespace: str, name: str, request: str, timeout: fl
             raise Refused("Another request replaced this one before it started. Try again later.", reason="Conflict")
         if ready.get("reason") not in _WILL_RUN:
             raise Refused(printable(ready["message"]), reason=ready["reason"])
-        if ready.get("reason") in ("Running", "WaitingForCluster") and ready["message"] != shown:
-            note(printable(shown := ready["message"]))
+        if ready.get("reason") in ("Running", "WaitingForCluster"):
+            progress.update(ready["message"])
     raise Unavailable(f"The run did not finish within {timeout:.0f} s. See `{kubectl()} get maint {name} -o wide`.")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
@@ -29,25 +30,9 @@ TIMEOUT = 70.0  # seconds; the monitor gives an analysis 60
 METRICS_TIMEOUT = 15.0  # seconds
 
 
-def inspect(name: str, namespace: str | None, topic: Topic) -> Inspection:
-    async def work(kube: PodClient, here: str) -> Inspection:
-        return await with_printable_errors(Monitor(kube, await get_current_cluster(kube, here, name)).inspect(topic))
-
-    return call(work, namespace, interrupted="nothing was changed")
-
-
-def report(name: str, namespace: str | None) -> Report:
-    async def work(kube: PodClient, here: str) -> Report:
-        return await with_printable_errors(
-            Monitor(kube, await get_current_cluster(kube, here, name)).report_with_query_text()
-        )
-
-    return call(work, namespace, interrupted="nothing was changed")
-
-
-def forecasts(name: str, namespace: str | None) -> Forecasts:
-    async def work(kube: PodClient, here: str) -> Forecasts:
-        return await with_printable_errors(Monitor(kube, await get_current_cluster(kube, here, name)).forecasts())
+def read_monitor(name: str, namespace: str | None, read: Callable[[Monitor], Awaitable[T]]) -> T:
+    async def work(kube: PodClient, here: str) -> T:
+        return await with_printable_errors(read(Monitor(kube, await get_current_cluster(kube, here, name))))
 
     return call(work, namespace, interrupted="nothing was changed")
 

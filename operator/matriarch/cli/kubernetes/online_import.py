@@ -10,12 +10,14 @@ from dataclasses import dataclass, field
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.cluster import API, call, condition, get_cluster, is_true
 from matriarch.cli.kubernetes.kubeconfig import kubectl
+from matriarch.cli.terminal import ProgressNotes
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.decide.online_import.holds import is_finished, side_of
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY, VERIFY, can_request
 from matriarch.kube.client import Kube, Object
+from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 
 POLL_SECONDS = 1.0
@@ -49,7 +51,7 @@ def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, tim
     action = arguments.action
     found = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
     if found is not None and action in _QUESTIONS:
-        closing = _status(found).get("closing", "") if action in ("cutover", "rollback") else ""
+        closing = status_of(found).get("closing", "") if action in ("cutover", "rollback") else ""
         terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
 
     async def execute(kube: Kube, here: str) -> Object:
@@ -68,7 +70,7 @@ def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, tim
 
 
 def render(resource: Object, action: str) -> str:
-    status, ready = _status(resource), condition(resource, "Ready")
+    status, ready = status_of(resource), condition(resource, "Ready")
     facts = {
         "Import": resource["metadata"]["name"],
         "Phase": status.get("phase"),
@@ -95,7 +97,7 @@ def render(resource: Object, action: str) -> str:
 
 def _has_failed(resource: Object, action: str) -> bool:
     if action == "verify":
-        return bool(_status(resource)["verification"].get("differences"))
+        return bool(status_of(resource)["verification"].get("differences"))
     return not is_true(resource, "Ready") and condition(resource, "Ready").get("reason") not in PROGRESSING
 
 
@@ -109,7 +111,7 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
         advice = f"Create one with `matriarch import start {name} --from URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
     found = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
-    own, phase = found["metadata"]["name"], _status(found).get("phase", "NotStarted")
+    own, phase = found["metadata"]["name"], status_of(found).get("phase", "NotStarted")
     if arguments.source and arguments.source != await _source_of(kube, namespace, found):
         raise Refused(f"Import {own} has another source. Leave out --from, or delete that Import.", reason="BadSpec")
     if not can_request(_STAGES.get(action, action), phase):
@@ -133,12 +135,14 @@ async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found
         return await _cancel(kube, namespace, found)
     if action == "verify":
         await kube.patch("Import", namespace, name, {"metadata": {"annotations": {VERIFY: token}}})
-        return await _wait(kube, namespace, name, lambda i: _status(i).get("verification", {}).get("request") == token)
+        return await _wait(
+            kube, namespace, name, lambda i: status_of(i).get("verification", {}).get("request") == token
+        )
     change = {"spec": _spec(arguments), "metadata": {"annotations": {RETRY: token}}}
     await (kube.patch("Import", namespace, name, change) if found else _create(kube, namespace, arguments, change))
 
     def is_settled(resource: Object) -> bool:
-        is_current = _status(resource).get("observedRetry") == token
+        is_current = status_of(resource).get("observedRetry") == token
         return is_current and (is_true(resource, "Ready") or is_true(resource, "Stalled"))
 
     try:
@@ -186,7 +190,7 @@ async def _wait(
     kube: Kube, namespace: str, name: str, is_done: Callable[[Object], bool], *, is_quiet: bool = False
 ) -> Object:
     """`is_done` receives an empty object once the Import is deleted."""
-    deadline, shown = time.monotonic() + PATIENCE, None
+    deadline, progress = time.monotonic() + PATIENCE, ProgressNotes()
     while time.monotonic() < deadline:
         await asyncio.sleep(POLL_SECONDS)
         resource = await kube.get("Import", namespace, name) or {}
@@ -195,12 +199,8 @@ async def _wait(
         if not resource:
             raise Refused(f"Import {name} was deleted.", reason="NotFound")
         working = condition(resource, "Reconciling")
-        if working and working["message"] != shown and not is_quiet:
-            terminal.note(terminal.printable(shown := working["message"]))
+        if working and not is_quiet:
+            progress.update(working["message"])
         if working.get("reason") in PROGRESSING:
             deadline = time.monotonic() + PATIENCE
     raise Unavailable(f"The request stays in effect, but makes no progress. See `{kubectl()} describe import {name}`.")
-
-
-def _status(resource: Object) -> Object:
-    return resource.get("status") or {}

@@ -27,7 +27,7 @@ from matriarch.cli.kubernetes.redaction import (
     redact_value,
     runs_users_sql,
 )
-from matriarch.cli.terminal import note, printable, show, show_json
+from matriarch.cli.terminal import note, printable, show_result
 from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
@@ -77,10 +77,9 @@ def report(name: str, namespace: str | None, file: Path | None, *, as_json: bool
     bundle = call(work, namespace, interrupted="no file was written")
     for part, why in bundle.skipped.items():
         note(printable(f"skipped {part}: {why}"))
-    if as_json:
-        show_json({"file": str(path), "contents": sorted(bundle.files), "skipped": bundle.skipped})
-    else:
-        show(str(path))
+    show_result(
+        {"file": str(path), "contents": sorted(bundle.files), "skipped": bundle.skipped}, str(path), as_json=as_json
+    )
     note("The bundle names tables, roles, hosts and buckets. Read it before you share it.")
 
 

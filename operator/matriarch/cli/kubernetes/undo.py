@@ -10,6 +10,7 @@ import secrets
 from datetime import UTC, datetime
 
 from matriarch.cli import terminal
+from matriarch.cli.backup_options import UndoOptions
 from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.undo_output import show_transactions, show_undo
@@ -26,24 +27,21 @@ from matriarch.resources.members import PARENT_LABEL, members
 MAX_REPORT_BYTES = 128 << 20
 
 
-def undo(
-    name: str, namespace: str | None, *, since: datetime, limit: int, transaction: int | None, apply: bool,
-    skip_conflicts: bool, skip_tables: tuple[str, ...], timeout: float, as_json: bool,
-) -> None:  # fmt: skip
+def undo(name: str, since: datetime, options: UndoOptions) -> None:
     token = secrets.token_hex(32).encode()
-    options: Object = {
-        "limit": limit,
+    request: Object = {
+        "limit": options.limit,
         "reportTokenSha256": hashlib.sha256(token).hexdigest(),
-        **({"since": since.isoformat()} if transaction is None else {"transaction": str(transaction)}),
-        **({"confirm": name} if apply else {}),
-        **({"skipConflicts": True} if skip_conflicts else {}),
-        **({"skipTables": list(skip_tables)} if skip_tables else {}),
+        **({"since": since.isoformat()} if options.transaction is None else {"transaction": str(options.transaction)}),
+        **({"confirm": name} if options.apply else {}),
+        **({"skipConflicts": True} if options.skip_conflicts else {}),
+        **({"skipTables": options.skip_table} if options.skip_table else {}),
     }
     restore: Object = {
         "apiVersion": kubernetes.API,
         "kind": "Restore",
         "metadata": {"name": f"{name}-undo-{datetime.now(UTC):%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {"target": {"cluster": name}, "undo": options},
+        "spec": {"target": {"cluster": name}, "undo": request},
     }
 
     async def work(kube: PodClient, here: str) -> tuple[Object, UndoReport | None]:
@@ -52,28 +50,25 @@ def undo(
         made = await kubernetes.create_restore(kube, restore)
         fetch = asyncio.create_task(_fetch_report(kube, here, made["metadata"]["name"], token))
         try:
-            finished = await kubernetes.wait_for(kube, made, timeout)
+            finished = await kubernetes.wait_for(kube, made, options.timeout)
             await asyncio.wait([fetch], timeout=1)
             return finished, fetch.result() if fetch.done() else None
         finally:
             fetch.cancel()
             await asyncio.gather(fetch, return_exceptions=True)
 
-    finished, report = kubernetes.call(work, namespace, interrupted=kubernetes.cancel_hint(restore))
+    finished, report = kubernetes.call(work, options.namespace, interrupted=kubernetes.cancel_hint(restore))
     if report is not None and report.result is not None:
-        show_undo(report.result, report.samples, as_json=as_json)
+        show_undo(report.result, report.samples, as_json=options.as_json)
     elif report is not None and report.listing is not None:
-        show_transactions(report.listing, as_json=as_json)
+        show_transactions(report.listing, as_json=options.as_json)
     elif kubernetes.is_true(finished, "Failed"):
         failure = kubernetes.condition(finished, "Failed")
         terminal.fail(Refused(failure["message"], reason=failure["reason"]))
     else:
         terminal.note("warning: this is only a summary; the full report needs a port-forward to the Job's Pod")
         message = kubernetes.condition(finished, "Complete")["message"]
-        if as_json:
-            terminal.show_json({"summary": message})
-        else:
-            terminal.show(terminal.printable(message))
+        terminal.show_result({"summary": message}, terminal.printable(message), as_json=options.as_json)
 
 
 def choose_source(cluster: Object, backups: list[Object]) -> str:

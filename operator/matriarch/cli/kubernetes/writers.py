@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import secrets
-import time
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster
-from matriarch.cli.terminal import Exit, ago, confirm, note, printable, show, show_json, table
+from matriarch.cli.terminal import Exit, ProgressNotes, ago, confirm, note, printable, show, show_json, table
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.topology.comparison import CONDITION, is_running
 from matriarch.kube.client import Kube, Object
@@ -30,7 +28,7 @@ def compare(name: str, namespace: str | None, *, as_json: bool, timeout: float) 
 def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json: bool, timeout: float) -> None:
     found = cluster.call(lambda kube, here: _get_writers(kube, here, name), namespace)
     writer = source.strip().lower().removeprefix(f"{name}-")
-    terminal.call_or_exit(lambda: check_repair(found, writer))
+    check_repair(found, writer)
     if result := _comparison(found).get("result"):
         note(f"The comparison of {ago(result['comparedAt'])} found:\n{_findings(result) or 'nothing'}")
     confirm(f"Back up all writers of {name}, pause writes, and discard every row that differs from {writer}?", yes=yes)
@@ -75,23 +73,17 @@ async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Obj
         )
     change = {"spec": {"replication": {"multiPrimary": {"homeWriter": writer}}}}
     generation = (await kube.patch("DatabaseCluster", namespace, name, change))["metadata"]["generation"]
-    started, shown = time.monotonic(), ""
-    while time.monotonic() - started < timeout:
-        await asyncio.sleep(POLL_SECONDS)
-        try:
-            found = await cluster.get_cluster(kube, namespace, name)
-        except Unavailable:  # The API server may be back soon.
-            continue
+    progress = ProgressNotes()
+    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
         if found["spec"]["replication"].get("multiPrimary", {}).get("homeWriter") != writer:
             raise Refused("Another client changed homeWriter. With GitOps, change it in Git.", reason="Superseded")
         if found["status"]["observedGeneration"] < generation:
             continue
         if found["status"]["topology"].get("homeWriter") == writer:
             return found
-        message = cluster.condition(found, "Ready").get("message", "")
-        if message != shown and not cluster.is_true(found, "Ready"):
-            note(printable(shown := message))
-    raise Unavailable(f"The home has not moved within {timeout:g} s. The operator keeps trying. {printable(shown)}")
+        if not cluster.is_true(found, "Ready"):
+            progress.update(cluster.condition(found, "Ready").get("message", ""))
+    raise Unavailable(f"The home has not moved within {timeout:g} s. The operator keeps trying. {progress.last}")
 
 
 def check_repair(obj: Object, writer: str) -> None:
@@ -115,34 +107,23 @@ async def _get_writers(kube: Kube, namespace: str, name: str) -> Object:
 
 async def request_run(kube: Kube, namespace: str, name: str, annotation: str, request: str, timeout: float) -> Object:
     """Request a run, and return the cluster once it has finished. Raises Unavailable or Refused."""
-
-    async def annotate(value: str | None) -> None:
-        await kube.patch("DatabaseCluster", namespace, name, {"metadata": {"annotations": {annotation: value}}})
-
-    await annotate(request)
-    started = idle_since = time.monotonic()
-    shown, accepted = "", False
-    while time.monotonic() - started < timeout and time.monotonic() - idle_since < RESPONSE_TIMEOUT:
-        await asyncio.sleep(POLL_SECONDS)
-        try:
-            found = await cluster.get_cluster(kube, namespace, name)
-        except Unavailable:  # The API server may be back soon.
-            idle_since = time.monotonic()
-            continue
+    await cluster.annotate(kube, namespace, name, annotation, request)
+    progress, accepted, idle_seconds = ProgressNotes(), False, 0.0
+    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
         run = _comparison(found).get("run") or {}
         accepted = run.get("request") == request
         if accepted and not is_running(run):
             return found
         if not accepted and (found["metadata"].get("annotations") or {}).get(annotation) != request:
             raise Refused(f"A newer request replaced this one. See `matriarch status {name}`.", reason="Superseded")
+        idle_seconds = 0 if is_running(run) else idle_seconds + POLL_SECONDS  # An API outage does not count.
+        if idle_seconds > RESPONSE_TIMEOUT:
+            break
         if is_running(run):
-            idle_since = time.monotonic()
-            message = run.get("message", "") if accepted else f"Waiting for an earlier {run['type']} run."
-            if message and message != shown:
-                note(printable(shown := message))
+            progress.update(run.get("message", "") if accepted else f"Waiting for an earlier {run['type']} run.")
     if accepted:
         raise Unavailable(f"The operator is still working on it after {timeout:g} s. See `matriarch status {name}`.")
-    await annotate(None)  # Otherwise a repair could start hours later.
+    await cluster.annotate(kube, namespace, name, annotation, None)  # Otherwise a repair could start hours later.
     raise Unavailable("The operator did not start in time, so the request was withdrawn. Check that it is running.")
 
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from matriarch.cli.kubernetes.cluster import condition, get_cluster
+from matriarch.cli.kubernetes.cluster import condition, poll
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.terminal import note, printable
+from matriarch.cli.terminal import ProgressNotes
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.recover.outcome import StepResult
@@ -44,22 +42,14 @@ class Context:
 
         Polling continues while the API server is unavailable. Raises Unavailable after the timeout.
         """
-        deadline, shown = time.monotonic() + self.timeout, ""
-        while time.monotonic() < deadline:
-            try:
-                cluster = await get_cluster(self.kube, self.namespace, name)
-            except Unavailable as error:
-                progress = str(error)
-            else:
-                progress = "the operator has not seen the latest change yet"
-                if (cluster.get("status") or {}).get("observedGeneration") == cluster["metadata"]["generation"]:
-                    yield cluster
-                    progress = condition(cluster, "Ready").get("message", "")
-            if progress != shown:
-                note(printable(f"  waiting for {awaited}: {progress}"))
-                shown = progress
-            await asyncio.sleep(POLL_SECONDS)
-        raise Unavailable(f"Waited {self.timeout:g} s for {awaited}: {shown}", reason="TimedOut")
+        progress, message = ProgressNotes(), "the API server is unavailable"
+        async for cluster in poll(self.kube, "DatabaseCluster", self.namespace, name, self.timeout, POLL_SECONDS):
+            message = "the operator has not seen the latest change yet"
+            if (cluster.get("status") or {}).get("observedGeneration") == cluster["metadata"]["generation"]:
+                yield cluster
+                message = condition(cluster, "Ready").get("message", "")
+            progress.update(f"  waiting for {awaited}: {message}")
+        raise Unavailable(f"Waited {self.timeout:g} s for {awaited}: {message}", reason="TimedOut")
 
     async def wait_for_primary(self, name: str) -> str:
         """Return the instance that accepts writes."""

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.kubeconfig import connect
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.options import RunOptions
 from matriarch.cli.recover import evidence, instances, isolation, output, passwords, restore, sites
 from matriarch.cli.recover.context import Context, StepFailed
 from matriarch.cli.recover.journal import Journal, read_journal, write_journal
-from matriarch.cli.terminal import ago, confirm, note, printable, show, show_json
+from matriarch.cli.terminal import ago, confirm, note, printable, show, show_json, show_result
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Action, Plan, Step
@@ -46,18 +46,15 @@ HANDLERS: Mapping[Action, Callable[[Context, Step], Awaitable[StepResult]]] = {
 _CONTINUE = "run the same command again to continue"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunOptions:
-    namespace: str | None
-    yes: bool
-    dry_run: bool
-    start_over: bool
-    timeout: float
-    as_json: bool
-    evidence_directory: Path = Path()
-
-
-def run_procedure(cluster: str, procedure: str, arguments: dict[str, Any], plan: Planner, options: RunOptions) -> None:
+def run_procedure(
+    cluster: str,
+    procedure: str,
+    arguments: dict[str, Any],
+    plan: Planner,
+    options: RunOptions,
+    timeout: float,
+    evidence_directory: Path = Path(),
+) -> None:
     """Continue the cluster's unfinished `procedure`, or start one with the result of `plan`."""
 
     async def prepare(kube: PodClient, namespace: str) -> Journal:
@@ -76,21 +73,14 @@ def run_procedure(cluster: str, procedure: str, arguments: dict[str, Any], plan:
 
     journal = _call(prepare, options, interrupted="nothing was changed")
     if options.dry_run or not journal.plan.steps:
-        if options.as_json:
-            show_json(output.to_document(journal))
-        else:
-            show(output.format_plan(journal))
+        show_result(output.to_document(journal), output.format_plan(journal), as_json=options.as_json)
         return
     note(output.format_plan(journal) + "\n")
     confirm("Carry out this plan?", yes=options.yes)
 
     async def execute(kube: PodClient, namespace: str) -> None:
         context = Context(
-            kube=kube,
-            namespace=namespace,
-            cluster=cluster,
-            timeout=options.timeout,
-            evidence_directory=options.evidence_directory,
+            kube=kube, namespace=namespace, cluster=cluster, timeout=timeout, evidence_directory=evidence_directory
         )
         await run_steps(context, journal)
 

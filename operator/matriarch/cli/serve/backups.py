@@ -10,9 +10,10 @@ from typing import Any
 
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.cli.serve.cache import SharedRead
-from matriarch.cli.serve.database import Database, Transfer, refuse_options
+from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import size

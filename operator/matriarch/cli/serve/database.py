@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Protocol
 
-from matriarch.common.cancellation import StopFlag
+from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.errors import Refused
-from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.repository.stores.base import Store
 from matriarch.web import models
 
 
@@ -26,16 +23,6 @@ class Probe:
     nodes: list[models.Node]
     storage: models.Storage
     mode: str = "alone"
-
-
-@dataclass(frozen=True, slots=True)
-class Transfer:
-    """What a backup or a restore works with."""
-
-    store: Store
-    keys: tuple[Kek, ...] = field(repr=False)
-    tracker: ProgressTracker
-    stop: StopFlag
 
 
 class Database(Protocol):

@@ -10,10 +10,8 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.backup.postgresql.dump import backup
-from matriarch.backup.postgresql.load import created_roles, restore
-from matriarch.backup.postgresql.load.request import RestoreRequest
-from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
+from matriarch.cli.serve.database import Probe, node, refuse_options
+from matriarch.cli.standalone.transfer import Transfer, selected_databases
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.result import RestoreResult
@@ -46,8 +44,7 @@ class PostgresDatabase:
         self.name = server.database or "postgres"
         self.address = f"{server.address}/{self.name}"
         self._server = server
-        # As in `matriarch backup --url`, a URL without an application database selects all.
-        self._databases = () if self.name == "postgres" else (self.name,)
+        self._databases = selected_databases(server)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
@@ -80,16 +77,7 @@ class PostgresDatabase:
         return replace(task, databases=self._databases, form=form, jobs=jobs)
 
     async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
-        request = backup.BackupRequest(
-            store=transfer.store,
-            servers=[self._server],
-            prefer="any",
-            key=transfer.keys[0] if task.encryption else None,
-            task=task,
-            tracker=transfer.tracker,
-            stop=transfer.stop,
-        )
-        opened, _ = await backup.backup(request)
+        opened, _ = await transfer.back_up_server(self._server, task)
         return opened
 
     def check_copy(self, target: str) -> None:
@@ -100,19 +88,7 @@ class PostgresDatabase:
         )
 
     async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
-        # Connect to `postgres`, because the application's database may be the one that was lost.
-        server = replace(self._server, settings={**self._server.settings, "dbname": "postgres"})
-        request = RestoreRequest(
-            store=transfer.store,
-            servers=[server, self._server],  # Providers may close `postgres`.
-            keys=transfer.keys,
-            task=replace(task, databases=self._databases),
-            tracker=transfer.tracker,
-            stop=transfer.stop,
-        )
-        done = await restore.restore(request)
-        transfer.tracker.warnings += created_roles.warnings(done)
-        return done
+        return await transfer.restore_server(self._server, replace(task, databases=self._databases))
 
 
 def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -12,7 +11,7 @@ from cronsim import CronSim, CronSimError
 
 from matriarch.cli.settings_import import settings as variables
 from matriarch.cli.settings_import.backup import parse_cron
-from matriarch.cli.standalone.context import parse_store, read_keys
+from matriarch.cli.standalone.context import create_directory, parse_store, read_keys
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.source import Tool
@@ -78,10 +77,7 @@ def backup_policy(environment: Mapping[str, str], key_files: list[Path], *, unen
 def prepare_store(text: str, endpoint: str | None) -> StoreSpec:
     """Parse `--store`, and create it if it is a missing directory."""
     spec = parse_store(text, endpoint)
-    if spec.local is not None:
-        # A missing parent suggests a typing error or an unmounted volume, which the store's own check reports.
-        with contextlib.suppress(OSError):
-            Path(spec.local.path).mkdir(mode=0o700)
+    create_directory(spec)
     return spec
 
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import apsw
 
-from matriarch.backup.sqlite import backup, restore
-from matriarch.cli.serve.database import Probe, Transfer, node, refuse_options
+from matriarch.cli.serve.database import Probe, node, refuse_options
+from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused
 from matriarch.jobs.result import RestoreResult
@@ -62,15 +62,7 @@ class SqliteDatabase:
         return task
 
     async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
-        request = backup.BackupRequest(
-            store=transfer.store,
-            path=self._path,
-            key=transfer.keys[0] if task.encryption else None,
-            task=task,
-            tracker=transfer.tracker,
-            stop=transfer.stop,
-        )
-        return await in_thread(lambda: backup.backup(request))
+        return await transfer.back_up_file(self._path, task)
 
     def check_copy(self, target: str) -> None:
         path = self._copy_path(target)
@@ -84,20 +76,12 @@ class SqliteDatabase:
 
     async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
         path = self._path if target is None else self._copy_path(target)
-        request = restore.RestoreRequest(
-            store=transfer.store,
-            path=path,
-            keys=transfer.keys,
-            task=task,
-            tracker=transfer.tracker,
-            stop=transfer.stop,
-        )
         self._replacing = target is None
         try:
             for _ in range(int(READERS_TIMEOUT * 10)):  # after that, the restore reports the file as open
                 if not (self._replacing and self._readers):
                     break
                 await asyncio.sleep(0.1)
-            return await in_thread(lambda: restore.restore(request))
+            return await transfer.restore_file(path, task)
         finally:
             self._replacing = False

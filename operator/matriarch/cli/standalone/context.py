@@ -1,34 +1,35 @@
-"""Shared helpers of the commands that work without Kubernetes, and the logical backup command.
-
-Commands that read a store are in `listing.py` and `logical_restore.py`, because their imports would slow down every
-backup.
-"""
+"""The store, the keys and the progress of a command that works without Kubernetes."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import re
+from collections.abc import Callable, Coroutine
+from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from matriarch.cli import terminal
-from matriarch.cli.terminal import note, show, show_json
-from matriarch.common.cancellation import StopFlag
+from matriarch.cli.options import StoreOptions, parse_rate
+from matriarch.cli.standalone.transfer import Transfer
+from matriarch.cli.terminal import note
+from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import encode
-from matriarch.common.progress import ProgressTracker, size
+from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
 from matriarch.common.typed_time import to_rfc3339
-from matriarch.jobs.spec import BackupTask
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.manifest import Manifest
 from matriarch.repository.ownership import only_cluster
 from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, ServerSideEncryption, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+
+T = TypeVar("T")
 
 _STORE_FORMS = "s3://bucket/prefix, gs://bucket/prefix, azure://account/container/prefix or a directory"
 
@@ -152,78 +153,75 @@ def read_keys(files: list[Path]) -> tuple[Kek, ...]:
     return tuple({key.id: key for key in found}.values())
 
 
-def start_tracking(max_rate: int | None) -> tuple[StopFlag, ProgressTracker]:
-    """Return the stop flag and progress tracker for a long command. `max_rate` is in bytes per second."""
-    stop = StopFlag()
-    return stop, ProgressTracker(throttle=Throttle(max_rate, stop.sleep) if max_rate is not None else None)
+def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
+    """Create the directory of a local store, and return whether it was created.
 
-
-def open_backup_store(spec: StoreSpec, stop: StopFlag) -> Store:
-    """Open the store for a PostgreSQL backup, and create its directory unless a volume seems to be unmounted."""
+    A missing parent suggests a typing error or an unmounted volume, and an empty one may be a mount point. The store's
+    own check then reports the missing directory.
+    """
     if spec.local is not None:
-        path = Path(spec.local.path).absolute()
-        # A missing or empty parent may be a mount point. The store's own check then reports the missing directory.
+        path = Path(spec.local.path)
         with contextlib.suppress(OSError):
-            if any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
+            if in_empty_parent or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
                 path.mkdir(mode=0o700)
-                note(f"created the directory {path}")
-    return open_store(spec, stop)
+                return True
+    return False
 
 
-def backup(
-    url: str, store: str, *, endpoint: str | None, key_files: list[Path], unencrypted: bool, compress: bool,
-    directory: bool, jobs: int, max_rate: int | None, databases: list[str], as_json: bool,
-) -> None:  # fmt: skip
-    # Imported here, so that the SQLite commands do not load the PostgreSQL engine.
-    from matriarch.backup.postgresql.dump import backup as engine
-    from matriarch.backup.postgresql.logical.native import NATIVE
-    from matriarch.sql.server import Server
+class StoreAccess:
+    """One command's use of the store in its options. `max_rate` is the value of --max-rate."""
 
-    if directory and NATIVE is None:
-        note(
-            "warning: This installation lacks the C library of the image, so large tables are not read in parallel. "
-            "The backup is complete all the same. See docs/cluster/install.md."
-        )
-    stop, tracker = start_tracking(max_rate)
+    def __init__(self, options: StoreOptions, max_rate: str | None = None) -> None:
+        assert options.store is not None
+        self._key_files = options.key_file or []
+        self.spec = parse_store(options.store, options.endpoint)
+        self.stop, self.rate = StopFlag(), parse_rate(max_rate)
+        self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
 
-    async def work() -> tuple[OpenedManifest, tuple[str, ...], Store]:
-        keys = read_keys(key_files)
-        server = Server.from_url(url)
-        # A URL that names an application database selects it. `postgres` or no database selects all.
-        chosen = tuple(databases) or ((server.database,) if server.database not in (None, "postgres") else ())
-        where = open_backup_store(parse_store(store, endpoint), stop)
-        task = BackupTask(
-            databases=chosen,
-            form="directory" if directory else "plain",
-            jobs=jobs,
-            compression=compress,
-            encryption=not unencrypted,
-        )
-        request = engine.BackupRequest(
-            store=where,
-            servers=[server],
-            prefer="any",
-            key=None if unencrypted or not keys else keys[0],
-            task=task,
-            tracker=tracker,
-            stop=stop,
-        )
-        opened, warnings = await engine.backup(request)
-        return opened, warnings, where
+    @cached_property
+    def keys(self) -> tuple[Kek, ...]:
+        return read_keys(self._key_files)
 
-    opened, warnings, where = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
-    body = opened.body
-    for warning in warnings:
-        note(f"warning: {warning}")
-    if as_json:
-        omitted = {d.name: d.omitted_schemas for d in opened.details.databases if d.omitted_schemas}
-        show_json(describe(opened.manifest) | ({"omitted_schemas": omitted} if omitted else {}))
-        return
-    show(body.file)
-    note(
-        f"{body.tables} tables, {body.rows} rows, {size(body.size)} of SQL stored as {size(body.stored_size)} "
-        f"in {where.address}"
-    )
+    @cached_property
+    def cluster_spec(self) -> StoreSpec:
+        """One cluster's folder: the store itself, or the only cluster under it. The first use reads the store.
+
+        The operator gives each cluster its own folder, but after a disaster the user may know only the bucket. Raises
+        Refused (BackupNotFound for no cluster or several, which it lists) and Unavailable.
+        """
+        folder = only_cluster(self.open_checked(), "append one of them to the store URL")
+        return self.spec.below(folder) if folder else self.spec
+
+    def open(self) -> Store:
+        return open_store(self.spec, self.stop)
+
+    def open_checked(self) -> Store:
+        store = self.open()
+        store.check()
+        return store
+
+    def open_cluster(self) -> Store:
+        return open_store(self.cluster_spec, self.stop)
+
+    def open_for_backup(self, *, in_empty_parent: bool = False) -> Store:
+        store = self.open()
+        if create_directory(self.spec, in_empty_parent=in_empty_parent):
+            note(f"created the directory {store.address}")
+        return store
+
+    def transfer(self, store: Store) -> Transfer:
+        return Transfer(store, self.keys, self.tracker, self.stop)
+
+    def progress(self) -> str:
+        return format_progress(self.tracker)
+
+    def run(self, work: Coroutine[Any, Any, T], doing: str = "", *, interrupted: str = terminal.NOTHING_LEFT) -> T:
+        """Run `work`, showing `doing` or else the tracker's progress. Ctrl-C also stops its threads."""
+        return terminal.run(work, line=lambda: doing or self.progress(), stop=self.stop.set, interrupted=interrupted)
+
+    def call(self, work: Callable[[], T], doing: str = "", *, interrupted: str = terminal.NOTHING_LEFT) -> T:
+        """Like `run`, for a function that blocks."""
+        return self.run(in_thread(work), doing, interrupted=interrupted)
 
 
 def format_progress(tracker: ProgressTracker) -> str:
@@ -264,16 +262,3 @@ def describe(manifest: Manifest) -> dict[str, Any]:
         **({} if body.directory is None else {"directory": encode(body.directory)}),
         **({} if body.physical is None else {"physical": encode(body.physical), "suspect": body.suspect}),
     }
-
-
-def cluster_store(text: str, endpoint: str | None, stop: StopFlag | None = None) -> StoreSpec:
-    """Resolve a store URL to one cluster's folder: the URL itself, or the only cluster under it.
-
-    The operator gives each cluster its own folder, but after a disaster the user may know only the bucket. Raises
-    Refused (BadSpec, or BackupNotFound for no cluster or several, which it lists) and Unavailable.
-    """
-    spec = parse_store(text, endpoint)
-    store = open_store(spec, stop)
-    store.check()
-    folder = only_cluster(store, "append one of them to the store URL")
-    return spec.below(folder) if folder else spec

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +18,12 @@ from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.source import Source
 from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.reports.forecast import Forecasts
 from matriarch.reports.insights import Inspection, Topic
 from matriarch.sql import server as postgresql
 
 INSPECTION_TIME_LIMIT = 3600.0  # seconds
+_RECORD_HISTORY = "To record a history, keep `matriarch serve` running, or run this command every hour."
 
 
 def open_source(url: str, history_path: str | os.PathLike[str] | None = None, *, queries: Sequence[str] = ()) -> Source:
@@ -54,6 +57,14 @@ async def inspect_database(url: str, topic: Topic) -> Inspection:
     if is_sqlite_url(url):
         return await SqliteSource(sqlite_path(url), time_limit=INSPECTION_TIME_LIMIT).inspect(topic)
     return await inspections.inspect(postgresql_server(url), topic, INSPECTION_TIME_LIMIT)
+
+
+async def forecast_database(url: str) -> Forecasts:
+    """Add a sample first. Raises MatriarchError if the database cannot be read."""
+    source = open_source(url, history_path(url))
+    await source.sample()
+    result = await source.forecast()
+    return result if result.forecasts else replace(result, notes=(*result.notes, _RECORD_HISTORY))
 
 
 def postgresql_server(url: str) -> Server:

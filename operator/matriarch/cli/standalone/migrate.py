@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone import migration_report as report
-from matriarch.cli.terminal import Exit, note, printable, show, show_json
+from matriarch.cli.terminal import Exit, note, printable, show, show_json, show_result, warn
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
 from matriarch.common.errors import MatriarchError
 from matriarch.common.jsonclass import encode
@@ -55,10 +55,6 @@ class Target:
         return open_database(self.url)
 
 
-def _warn(warnings: Iterable[str]) -> None:
-    _notes(printable(f"warning: {warning}") for warning in warnings)
-
-
 def _note_waiting() -> None:
     note("Another deploy is running. Waiting for it to finish.")
 
@@ -80,12 +76,12 @@ def status(target: Target, *, as_json: bool) -> None:
     else:
         show(report.format_status(plan))
         _notes(report.format_invalid_indexes(plan.invalid_indexes))
-        _warn(plan.warnings)
+        warn(*plan.warnings)
         _notes(printable(f"error: {refusal}") for refusal in plan.refusals)
         if plan.needs_adoption:
-            _warn([plan.needs_adoption])
+            warn(plan.needs_adoption)
         elif plan.needs_baseline:
-            _warn(["the database has tables, but no history. Start one with `matriarch migrate adopt --up-to NAME`."])
+            warn("the database has tables, but no history. Start one with `matriarch migrate adopt --up-to NAME`.")
     if not plan.up_to_date:
         raise SystemExit(Exit.DEGRADED)
 
@@ -108,7 +104,7 @@ class _DeployDisplay:
 
     def on_plan(self, plan: Plan) -> None:
         self.result = DeployResult(plan)
-        _warn(plan.warnings)
+        warn(*plan.warnings)
         _notes([*report.format_history_warnings(plan), *report.format_findings(plan)])
 
     def on_progress(self, progress: DeployProgress) -> None:
@@ -156,13 +152,13 @@ def deploy(
     async def back_up_and_rehearse(source: MigrationSource) -> None:
         if backup is None:
             return
-        display.line = lambda: f"Backup: {backup.progress()}"
+        display.line = lambda: f"Backup: {backup.access.progress()}"
         display.backup = await backup.take(target.url)
         display.print(f"Backed up the database as {display.backup}")
         if rehearse:
             from matriarch.migrations.rehearsal import check_rehearsal
 
-            display.line = lambda: f"Restoring a copy: {backup.progress()}"
+            display.line = lambda: f"Restoring a copy: {backup.access.progress()}"
             progress = display.on_rehearsal_progress
             display.rehearsal = await backup.rehearse(display.backup, target.url, source, timeouts, progress)
             display.print(report.format_rehearsal(display.rehearsal))
@@ -187,7 +183,7 @@ def deploy(
             return error
         return None
 
-    stop = None if backup is None else backup.stop.set
+    stop = None if backup is None else backup.access.stop.set
     error = terminal.run(work(), line=display.current_line, stop=stop, interrupted=_INTERRUPTED)
     display.finish(error)
     if error is not None:
@@ -231,7 +227,7 @@ def adopt(
             )
 
     adoption = terminal.run(work(), line=lambda: "Reading the history", interrupted=_INTERRUPTED)
-    _warn(adoption.warnings)
+    warn(*adoption.warnings)
     if as_json:
         show_json({**encode(adoption), "dry_run": dry_run})
     else:
@@ -264,7 +260,7 @@ def reset(target: Target, *, yes: bool, as_json: bool) -> None:
                 source,
                 allow_destructive=names,
                 progress=display.on_progress,
-                on_plan=lambda plan: _warn(plan.warnings),
+                on_plan=lambda plan: warn(*plan.warnings),
             )
 
     terminal.confirm(f"Erase all data in {terminal.run(check())}?", yes=yes)
@@ -279,7 +275,8 @@ def mark_development(url: str, *, marked: bool, as_json: bool) -> None:
             return database.description
 
     name = terminal.run(work())
-    if as_json:
-        show_json({"database": name, "development": marked})
-    else:
-        show(printable(f"Marked {name} for development." if marked else f"Removed the development mark from {name}."))
+    show_result(
+        {"database": name, "development": marked},
+        printable(f"Marked {name} for development." if marked else f"Removed the development mark from {name}."),
+        as_json=as_json,
+    )

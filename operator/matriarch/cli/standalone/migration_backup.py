@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import getpass
 import os
+from dataclasses import replace
 from pathlib import Path
 
-from matriarch.backup.postgresql.dump import backup as postgresql_backup
-from matriarch.backup.sqlite import backup as sqlite_backup
-from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
-from matriarch.cli.terminal import note
-from matriarch.common.cancellation import in_thread
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess, create_directory
+from matriarch.cli.standalone.transfer import Transfer
+from matriarch.cli.terminal import warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
@@ -20,18 +19,14 @@ from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import ProgressCallback
 from matriarch.migrations.rehearsal import Rehearsal, rehearse, restored_copy
 from matriarch.migrations.source import MigrationSource
-from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
 
 
 class MigrationBackup:
-    def __init__(
-        self, store: str, endpoint: str | None, key_files: list[Path], *, unencrypted: bool, scratch: Path | None
-    ) -> None:
+    def __init__(self, options: StoreOptions, *, unencrypted: bool, scratch: Path | None) -> None:
         """Check the options, without contacting the store. Raises Refused."""
-        self.stop, self._tracker = start_tracking(None)
-        self._spec = parse_store(store, endpoint)
-        self._keys = () if unencrypted else read_keys(key_files)
+        self.access = StoreAccess(options)
+        self._keys = () if unencrypted else self.access.keys
         self._scratch = scratch
         if not self._keys and not unencrypted:
             raise Refused(
@@ -40,9 +35,6 @@ class MigrationBackup:
                 reason=Reason.KEY_MISSING,
             )
 
-    def progress(self) -> str:
-        return format_progress(self._tracker)
-
     async def take(self, url: str) -> str:
         """Back up the database, and return the backup's name. Raises MatriarchError."""
         try:
@@ -50,38 +42,19 @@ class MigrationBackup:
         except MatriarchError as error:
             error.args = (f"The backup failed, so no migration was applied. {error}",)
             raise
-        for warning in warnings:
-            note(f"warning: {warning}")
+        warn(*warnings)
         return name
 
     async def _take(self, url: str) -> tuple[str, tuple[str, ...]]:
-        if self._spec.local is not None:
-            with contextlib.suppress(OSError):  # The store's own check reports a missing parent.
-                Path(self._spec.local.path).mkdir(mode=0o700)  # noqa: ASYNC240 - a local directory
-        store, key = open_store(self._spec, self.stop), next(iter(self._keys), None)
+        create_directory(self.access.spec)
+        transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
+        task = BackupTask(encryption=bool(self._keys))
         if is_sqlite_url(url):
-            file_request = sqlite_backup.BackupRequest(
-                store=store,
-                path=sqlite_path(url),
-                key=key,
-                task=BackupTask(encryption=key is not None),
-                scratch=self._scratch,
-                tracker=self._tracker,
-                stop=self.stop,
-            )
-            opened = await in_thread(lambda: sqlite_backup.backup(file_request))
+            opened = await transfer.back_up_file(sqlite_path(url), task, scratch=self._scratch)
             return opened.body.name, opened.body.warnings
         server = Server.from_url(url)
-        request = postgresql_backup.BackupRequest(
-            store=store,
-            servers=[server],
-            prefer="primary-only",
-            key=key,
-            task=BackupTask(databases=(server.database or "postgres",), encryption=key is not None),
-            tracker=self._tracker,
-            stop=self.stop,
-        )
-        opened, warnings = await postgresql_backup.backup(request)
+        task = replace(task, databases=(server.database or "postgres",))
+        opened, warnings = await transfer.back_up_server(server, task, "primary-only")
         return opened.body.name, warnings
 
     async def rehearse(
@@ -90,7 +63,7 @@ class MigrationBackup:
         """Restore the backup `name` and run the migrations on the copy, as the role in `url`."""
         server = Server({}) if is_sqlite_url(url) else Server.from_url(url)
         copy = restored_copy(
-            open_store(self._spec, self.stop),
+            self.access.open(),
             self._keys,
             name,
             database=server.database or "postgres",
@@ -99,8 +72,8 @@ class MigrationBackup:
             options=server.settings.get("options", ""),
             scratch=self._scratch,
             allow_unencrypted=not self._keys,
-            tracker=self._tracker,
-            stop=self.stop,
+            tracker=self.access.tracker,
+            stop=self.access.stop,
         )
         async with copy as copy_url, open_database(copy_url) as database:
             return await rehearse(database, source, timeouts=timeouts, progress=progress, scratch=self._scratch)

@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone import move_report
-from matriarch.cli.terminal import Exit, usage
+from matriarch.cli.terminal import Exit, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
@@ -147,8 +147,7 @@ async def _deploy_migrations(
             )
 
     def show_warnings(plan: Plan) -> None:
-        for warning in plan.warnings:
-            terminal.note(terminal.printable(f"warning: {warning}"))
+        warn(*plan.warnings)
 
     def show_progress(progress: DeployProgress) -> None:
         tracker.note = progress.migration or "waiting for another deploy"

@@ -33,7 +33,7 @@ _NEXT_STEP = {
 
 
 def peer_conninfo(url: str | None) -> str | None:
-    return conninfo_of(terminal.call_or_exit(lambda: Server.from_url(url))) if url else None
+    return conninfo_of(Server.from_url(url)) if url else None
 
 
 def run(action: str, source: str, target: str, options: Options, *, yes: bool, as_json: bool) -> None:
@@ -53,7 +53,7 @@ def run(action: str, source: str, target: str, options: Options, *, yes: bool, a
         show_warnings()
         return f"{tracker.current}: {tracker.read().message}".removesuffix(": ")
 
-    servers = terminal.call_or_exit(lambda: (Server.from_url(source), Server.from_url(target)))
+    servers = (Server.from_url(source), Server.from_url(target))
     importer = Importer(*servers, options, tracker=tracker, confirm=confirm)
     result = terminal.run(getattr(importer, action)(), line=line, interrupted="run the command again to continue")
     show_warnings()

@@ -10,7 +10,8 @@ import pytest
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.restore import Restore
-from matriarch.cli.standalone.context import cluster_store, parse_store
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess, parse_store
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL
@@ -220,11 +221,15 @@ async def test_a_store_of_several_clusters_or_none_is_refused_by_what_it_holds(t
 def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path: Path) -> None:
     """Who lost everything knows the bucket, and is not told that it is empty."""
     cluster_in(tmp_path, "prod/orders-1")
-    assert cluster_store(str(tmp_path), None) == parse_store(str(tmp_path), None).below("prod/orders-1")
-    assert cluster_store(f"{tmp_path}/prod/orders-1", None) == parse_store(f"{tmp_path}/prod/orders-1", None)
+    assert StoreAccess(StoreOptions(store=str(tmp_path))).cluster_spec == parse_store(str(tmp_path), None).below(
+        "prod/orders-1"
+    )
+    assert StoreAccess(StoreOptions(store=f"{tmp_path}/prod/orders-1")).cluster_spec == parse_store(
+        f"{tmp_path}/prod/orders-1", None
+    )
     cluster_in(tmp_path, "prod/shop-2")
     with pytest.raises(Refused, match=r"prod/orders-1, prod/shop-2\): append one of them to the store URL"):
-        cluster_store(str(tmp_path), None)
+        _ = StoreAccess(StoreOptions(store=str(tmp_path))).cluster_spec
 
 
 async def test_a_store_that_is_a_cluster_s_own_folder(tmp_path: Path) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 from datetime import UTC, datetime
 from pathlib import Path
 
-from matriarch.cli import terminal
-from matriarch.cli.standalone.context import parse_store, read_keys
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import note, show, usage
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
@@ -19,7 +18,6 @@ from matriarch.repository.crypto.bundle import BundleInfo
 from matriarch.repository.crypto.keys import Kek, PrivateKey, PublicKey
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 
 DECRYPTOR = Path(__file__).with_name("decryptor.txt")
 """A copy of docs/recovery/matriarch-decrypt.py that is installed with the CLI."""
@@ -44,25 +42,16 @@ def make_pair(private: Path, public: Path) -> None:
     )
 
 
-def make_bundle(
-    store: str, out: Path, *, endpoint: str | None, key_files: list[Path], passphrase: str | None,
-    recipient: Path | None,
-) -> None:  # fmt: skip
-    async def work() -> tuple[str, Kek, list[str]]:
-        keys = read_keys(key_files)
-        if len(keys) != 1:
-            raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
-        where = open_store(parse_store(store, endpoint))
-        await asyncio.to_thread(where.check)
-        known = await asyncio.to_thread(_read_bundle_info, where, endpoint)
-        (key,) = keys
-        text = bundle.make(known, key, _seal_key(key, passphrase, recipient))
-        return text, key, bundle.backups_without_slot(known.manifests, key)
-
+def make_bundle(options: StoreOptions, out: Path, passphrase: str | None, recipient: Path | None) -> None:
     if out.exists():
         usage(f"{out} already exists. Choose another file name.")
-    text, key, others = terminal.run(work(), line=lambda: "reading manifests")
-    _write(out, text)
+    access = StoreAccess(options)
+    if len(access.keys) != 1:
+        raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
+    (key,) = access.keys
+    known = access.call(lambda: _read_bundle_info(access.open_checked(), options.endpoint), "reading manifests")
+    others = bundle.backups_without_slot(known.manifests, key)
+    _write(out, bundle.make(known, key, _seal_key(key, passphrase, recipient)))
     show(f"{out}: key {key.label}")
     if not key.opens:
         note("Only a public key was given, so the bundle contains no key. Keep the private key with it.")

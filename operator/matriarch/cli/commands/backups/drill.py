@@ -15,10 +15,11 @@ from matriarch.backup.postgresql.drill import run as engine
 from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
 from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
-from matriarch.cli.kubernetes.cluster import call
-from matriarch.cli.standalone.context import cluster_store, format_progress, read_keys
-from matriarch.cli.terminal import Exit, note, show, show_json
-from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.cli.backup_options import DrillOptions
+from matriarch.cli.kubernetes.cluster import call, poll
+from matriarch.cli.standalone.context import StoreAccess, format_progress
+from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
+from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
@@ -26,13 +27,11 @@ from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.factory import open_store
 
 ANNOTATION = "matriarch.dev/drill"
-_POLL_SECONDS = 2.0  # seconds between polls
 
 
-def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_json: bool) -> None:
+def drill(name: str, options: DrillOptions) -> None:
     """Request a drill of the schedule `name` and print the result. Exit with 1 if it failed."""
 
     async def work(kube: Kube, here: str) -> Mapping[str, Any] | None:
@@ -44,37 +43,26 @@ def drill(name: str, namespace: str | None, *, wait: bool, timeout: float, as_js
         request_id = f"{time.time_ns() // 1_000_000}"  # unique for each request
         await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: request_id}}})
         note(f"requested a drill of {name}")
-        return await _wait(kube, here, name, request_id, timeout) if wait else None
+        return await _wait(kube, here, name, request_id, options.timeout) if options.wait else None
 
-    found = call(work, namespace)
+    found = call(work, options.namespace)
     if found is None:
-        if as_json:
-            show_json({"schedule": name})
-        else:
-            show(name)
+        show_result({"schedule": name}, name, as_json=options.as_json)
         return
-    if as_json:
-        show_json(dict(found))
-    else:
-        show(terminal.printable(f"{found['result']}: {found.get('message') or found['reason']}"))
+    summary = f"{found['result']}: {found.get('message') or found['reason']}"
+    show_result(found, terminal.printable(summary), as_json=options.as_json)
     if found["result"] != "Passed":
         raise SystemExit(Exit.DEGRADED)
 
 
 async def _wait(kube: Kube, namespace: str, name: str, request_id: str, timeout: float) -> Mapping[str, Any]:
     """Wait for the requested drill and return its record. Raises Unavailable after `timeout` seconds."""
-    end, announced = time.monotonic() + timeout, False
-    while time.monotonic() < end:
-        found = await kube.get("BackupSchedule", namespace, name)
-        if found is None:
-            raise Refused(f"BackupSchedule {name} was deleted.", reason="NotFound")
+    progress = ProgressNotes()
+    async for found in poll(kube, "BackupSchedule", namespace, name, timeout):
         if (record := find_drill_record(found, request_id)) is not None:
             return record
-        active = ((found.get("status") or {}).get("drill") or {}).get("active")
-        if active and not announced:
-            note(f"Job {active['job']} is restoring Backup {active['backup']}")
-            announced = True
-        await asyncio.sleep(_POLL_SECONDS)
+        if active := ((found.get("status") or {}).get("drill") or {}).get("active"):
+            progress.update(f"Job {active['job']} is restoring Backup {active['backup']}")
     raise Unavailable(f"The drill of {name} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
@@ -88,45 +76,38 @@ def find_drill_record(schedule: Object, request_id: str) -> Mapping[str, Any] | 
     return record
 
 
-def run_local_drill(
-    context: typer.Context, store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path],
-    folder: Path | None, archive: bool, queries: list[str], database: str, heapallindexed: bool,
-    allow_unencrypted: bool, timeout: float, as_json: bool,
-) -> None:  # fmt: skip
-    """Run a drill locally. `queries` act like drill queries without `expect`."""
-    stop, clock = StopFlag(), engine.Clock()
+def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
+    """Run a drill locally. Each --query acts like a drill query without `expect`."""
+    access, clock = StoreAccess(options), engine.Clock()
+    keys, stop = access.keys, access.stop
 
     async def work() -> tuple[DrillResult, str]:
-        spec, keys = await asyncio.to_thread(cluster_store, store, endpoint, stop), read_keys(key_files)
-        place = open_store(spec, stop)
-        found = await asyncio.to_thread(find_trusted, place, backup_id, keys, allow_unencrypted, None)
+        place = await asyncio.to_thread(access.open_cluster)
+        found = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted)
         task = DrillTask(
             backup=found.body.name,  # pin the name, because another backup may become the latest
             method=found.body.kind,
-            folder=str((folder or Path(tempfile.gettempdir())).absolute()),
+            folder=str((options.folder or Path(tempfile.gettempdir())).absolute()),
             manifest_sha256=found.manifest.sha256,
-            archive=archive,
+            archive=options.wal_archive,
             queries=tuple(
-                DrillQuery(name=str(number), sql=text, database=database) for number, text in enumerate(queries, 1)
+                DrillQuery(name=str(number), sql=text, database=options.database)
+                for number, text in enumerate(options.query or (), 1)
             ),
-            amcheck="heapallindexed" if heapallindexed else "structure",
-            timeout=timeout,
-            allow_unencrypted=allow_unencrypted,
+            amcheck="heapallindexed" if options.heapallindexed else "structure",
+            timeout=options.timeout,
+            allow_unencrypted=options.allow_unencrypted,
         )
         if found.body.sqlite is not None:
-            modes.require_absent(context, modes.DRILL_SQLITE)
+            modes.refuse(context, modes.DRILL_SQLITE)
             done = await in_thread(lambda: sqlite_engine.drill(task, place, keys, clock, stop))
             return done, sqlite_engine.summarize_drill(done)
         whole = JobSpec(
-            task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=spec, drill=task
+            task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=access.cluster_spec, drill=task
         )  # a drill writes nothing to the store, so it needs no identity
         done = await engine.drill(whole, task, place, keys, clock, stop)
         return done, summarize_drill(done, task.method)
 
     done, summary = terminal.run(work(), line=lambda: format_progress(clock), stop=stop.set)
-    for warning in clock.warnings:
-        note(f"warning: {terminal.printable(warning)}")
-    if as_json:
-        show_json(encode(done))
-        return
-    show(terminal.printable(summary))
+    warn(*clock.warnings)
+    show_result(encode(done), terminal.printable(summary), as_json=options.as_json)

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import Endpoint, Json, KeyFile, wants_json
+from matriarch.cli.options import Endpoint, Json, KeyFile, RequiredStore, RequiredStoreOptions, StoreOptions
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 
@@ -17,30 +17,23 @@ keys_app = App("Manage the encryption keys of backups and archived WAL.")
 
 
 @keys_app.command("list")
-def keys_list(
-    store: Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")],
-    endpoint: Endpoint = None,
-    output: Json = "text",
-) -> None:
+def keys_list(store: RequiredStore, endpoint: Endpoint = None, output: Json = "text") -> None:
     """List the keys that decrypt each backup and the WAL archive.
 
     Shows the key IDs for each backup and for each data key of the archive.
     """
     from matriarch.cli.standalone.backups import key_rotation
 
-    key_rotation.show_keys(store, endpoint=endpoint, as_json=wants_json(output))
+    key_rotation.show_keys(StoreOptions(store=store, endpoint=endpoint, output=output))
 
 
 @keys_app.command("rotate")
 def keys_rotate(
-    store: Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")],
+    options: RequiredStoreOptions,
     new_key: Annotated[Path, typer.Option("--new-key", help="File with the new key.")],
-    endpoint: Endpoint = None,
-    key_file: KeyFile = None,
     retire: Annotated[
         bool, typer.Option("--retire", "--dry-run", help="Only report what still needs another key.")
     ] = False,
-    output: Json = "text",
 ) -> None:
     """Let a new key decrypt everything that the old key can.
 
@@ -48,14 +41,7 @@ def keys_rotate(
     """
     from matriarch.cli.standalone.backups import key_rotation
 
-    key_rotation.rotate(
-        store,
-        new_key,
-        endpoint=endpoint,
-        key_files=key_file or [],
-        retire=retire,
-        as_json=wants_json(output),
-    )
+    key_rotation.rotate(options, new_key, retire=retire)
 
 
 @keys_app.command("make")
@@ -96,6 +82,4 @@ def keys_bundle(
             if not sys.stdin.isatty():
                 usage("Set the passphrase in MATRIARCH_PASSPHRASE, or specify a public key with --for.")
             passphrase = typer.prompt("Passphrase (12 characters or more)", hide_input=True, confirmation_prompt=True)
-    bundle.make_bundle(
-        store, out, endpoint=endpoint, key_files=key_file or [], passphrase=passphrase, recipient=recipient
-    )
+    bundle.make_bundle(StoreOptions(store=store, endpoint=endpoint, key_file=key_file), out, passphrase, recipient)

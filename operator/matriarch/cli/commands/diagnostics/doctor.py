@@ -60,16 +60,11 @@ def doctor(
             terminal.usage(NO_DATABASE)
         from matriarch.cli.standalone.doctor import Subject, diagnose
 
-        work = diagnose(Subject(url, store, endpoint, migrations, tool), areas)
-        diagnosis = terminal.run(work, line=lambda: "Running the checks", interrupted="nothing was changed")
+        diagnosis = out.read(diagnose(Subject(url, store, endpoint, migrations, tool), areas), "Running the checks")
     checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
     healthy = all(check["result"] != "fail" for check in checks)
-    if as_json:
-        out.show_document({"healthy": healthy, "checks": checks})
-    else:
-        out.show_text(out.format_diagnosis(diagnosis))
-    if not healthy:
-        raise SystemExit(terminal.Exit.DEGRADED)
+    document = {"healthy": healthy, "checks": checks}
+    out.show_report(document, out.format_diagnosis(diagnosis), ok=healthy, as_json=as_json)
 
 
 def _split_arguments(first: str | None, second: str | None, *, standalone: bool) -> tuple[tuple[Area, ...], str | None]:

@@ -6,53 +6,42 @@ import asyncio
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive import key_rotation
-from matriarch.backup.postgresql.wal_archive.key_rotation import DataKeyEntry
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import parse_store, read_keys
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.repository.crypto.keys import Kek, PassphraseKey
-from matriarch.repository.stores.factory import open_store
 
 
-def show_keys(store: str, *, endpoint: str | None, as_json: bool) -> None:
-    async def work() -> list[DataKeyEntry]:
-        where = open_store(parse_store(store, endpoint))
-        await asyncio.to_thread(where.check)
-        return await asyncio.to_thread(lambda: list(key_rotation.list_data_keys(where)))
-
-    found = terminal.run(work(), line=lambda: "reading headers")
-    if as_json:
+def show_keys(options: StoreOptions) -> None:
+    access = StoreAccess(options)
+    found = access.call(lambda: list(key_rotation.list_data_keys(access.open_checked())), "reading headers")
+    if options.as_json:
         show_json(
             [{"what": h.what, "dataKey": h.dek_id, "keys": list(h.keys), "error": h.error or None} for h in found]
         )
     else:
         show(terminal.table(("WHAT", "DATA KEY", "KEYS"), [(h.what, h.dek_id, ", ".join(h.keys)) for h in found]))
     damaged = [h for h in found if h.error]
-    for holder in damaged:
-        note(f"damaged: {holder.what}: {holder.error}")
+    for entry in damaged:
+        note(f"damaged: {entry.what}: {entry.error}")
     if damaged:
         raise SystemExit(Exit.DEGRADED)
 
 
-def rotate(
-    store: str, new_key: Path, *, endpoint: str | None, key_files: list[Path], retire: bool, as_json: bool
-) -> None:
+def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
+    new, access = Kek.read(new_key), StoreAccess(options)
     count = 0
 
     def progress() -> None:
         nonlocal count
         count += 1
 
-    async def work() -> tuple[Kek, list[DataKeyEntry]]:
-        new = Kek.read(new_key)
-        where = open_store(parse_store(store, endpoint))
-        await asyncio.to_thread(where.check)
-        old = () if retire else read_keys(key_files)
-        return new, await asyncio.to_thread(key_rotation.rotate, where, old, new, progress, look=retire)
-
-    new, found = terminal.run(work(), line=lambda: f"{count} data keys")
+    store = access.call(access.open_checked, "inspecting the store")
+    work = asyncio.to_thread(key_rotation.rotate, store, () if retire else access.keys, new, progress, look=retire)
+    found = terminal.run(work, line=lambda: f"{count} data keys")
     left = [h for h in found if h.error]
-    if as_json:
+    if options.as_json:
         show_json(
             {
                 "newKey": new.label,
@@ -63,10 +52,9 @@ def rotate(
     else:
         name = "the new passphrase" if isinstance(new, PassphraseKey) else f"key {new.id}"
         show(f"Verified that {name} opens {len(found) - len(left)} of {len(found)} data keys.")
-        for holder in left:
+        for entry in left:
             note(
-                f"the new key cannot decrypt {holder.what} (needs {' or '.join(holder.keys) or 'unknown'}): "
-                f"{holder.error}"
+                f"the new key cannot decrypt {entry.what} (needs {' or '.join(entry.keys) or 'unknown'}): {entry.error}"
             )
         if not left:
             note(

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import UTC
-from pathlib import Path
 from typing import NamedTuple
 
 from matriarch.backup.postgresql.dump.database import translate_errors
@@ -13,15 +11,10 @@ from matriarch.backup.postgresql.load.naming import renamed_by_url
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, restorable
 from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
+from matriarch.cli.backup_options import VerifyOptions
+from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
-from matriarch.cli.standalone.context import (
-    cluster_store,
-    describe,
-    format_progress,
-    parse_store,
-    read_keys,
-    start_tracking,
-)
+from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, Refused
@@ -36,7 +29,6 @@ from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_bac
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server, Session
 
 _LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}
@@ -49,20 +41,18 @@ class _State(NamedTuple):
     usable: bool
 
 
-def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json: bool) -> None:
-    async def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
-        keys = read_keys(key_files)
-        where = open_store(parse_store(store, endpoint))
-        await asyncio.to_thread(where.check)
-        known = await asyncio.to_thread(catalog.read_catalog, where)
-        found = await asyncio.to_thread(
-            lambda: restorable(where, keys, backups=tuple(inspect_backups(where, known, keys)))
-        )
-        states = {backup.id: await asyncio.to_thread(_state, where, backup, keys) for backup in found.backups}
-        elsewhere = [] if known.manifests or known.broken else await asyncio.to_thread(ownership.folders, where)
-        return known, states, await asyncio.to_thread(summarize, where, elsewhere), found
+def backups(options: StoreOptions) -> None:
+    access, as_json = StoreAccess(options), options.as_json
 
-    known, states, elsewhere, found = terminal.run(work(), line=lambda: "reading manifests")
+    def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
+        keys, store = access.keys, access.open_checked()
+        known = catalog.read_catalog(store)
+        found = restorable(store, keys, backups=tuple(inspect_backups(store, known, keys)))
+        states = {backup.id: _state(store, backup, keys) for backup in found.backups}
+        elsewhere = [] if known.manifests or known.broken else ownership.folders(store)
+        return known, states, summarize(store, elsewhere), found
+
+    known, states, elsewhere, found = access.call(work, "reading manifests")
     if as_json:
         show_json(
             {
@@ -86,7 +76,7 @@ def backups(store: str, *, endpoint: str | None, key_files: list[Path], as_json:
     elif elsewhere:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
         for folder, summary in elsewhere.items():
-            show(f"{store.rstrip('/')}/{folder}")
+            show(f"{str(options.store).rstrip('/')}/{folder}")
             note(f"  {_folder_text(summary)}")  # on stderr, because scripts read the addresses
         raise SystemExit(Exit.NOT_FOUND)
     else:
@@ -157,55 +147,32 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
     return _State("complete, authentic", usable=True)
 
 
-def verify(
-    store: str, backup_id: str, *, endpoint: str | None, key_files: list[Path], against: str | None,
-    allow_unencrypted: bool, max_rate: int | None, as_json: bool,
-) -> None:  # fmt: skip
-    stop, tracker = start_tracking(max_rate)
-
-    below: list[str] = []
+def verify(options: VerifyOptions) -> None:
+    access, against = StoreAccess(options, options.max_rate), options.against
+    tracker, stop = access.tracker, access.stop
     file = sqlite_path(against) if against is not None and modes.is_sqlite(against) else None
-    place = terminal.run(asyncio.to_thread(cluster_store, store, endpoint), line=lambda: "looking for backups")
+    store = access.call(access.open_cluster, "looking for backups")
+    keys, name = access.keys, options.backup_id or "latest"
+    opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, options.allow_unencrypted))
+    below: list[str] = []
+    differences, reach = {}, None
+    if against is not None:
+        manifest_reader.require_engine(opened, sqlite=file is not None)
+    if file is not None:
+        differences = {file.name: access.call(lambda: compare_sqlite(store, opened, file, tracker, stop))}
+    elif against is not None:
+        differences = access.run(_compare(Server.from_url(against), opened, tracker))
+    elif opened.body.kind == "physical":
+        from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
 
-    async def check() -> tuple[OpenedManifest, dict[str, list[str]]]:
-        keys = read_keys(key_files)
-        where = open_store(place, stop)
-        opened = await asyncio.to_thread(manifest_reader.find_trusted, where, backup_id, keys, allow_unencrypted, None)
-        if against is not None:
-            manifest_reader.require_engine(opened, sqlite=file is not None)
-        if file is not None:
-            return opened, {file.name: await asyncio.to_thread(compare_sqlite, where, opened, file, tracker, stop)}
-        if opened.body.kind == "physical":
-            if against is not None:
-                raise Refused(
-                    f"{opened.body.name} is a physical backup and cannot be compared with a server's rows. "
-                    "Restore it to check them.",
-                    reason=Reason.BAD_SPEC,
-                )
-            from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
-
-            below.extend(await asyncio.to_thread(verify_physical, where, opened, tracker, stop, keys=keys))
-            return opened, {}
-        if against is not None:
-            return opened, await _compare(Server.from_url(against), opened, tracker)
-        await asyncio.to_thread(loader.check_object, where, opened, tracker, stop)
-        return opened, {}
-
-    async def work() -> tuple[OpenedManifest, dict[str, list[str]], Restorable | None]:
-        opened, differences = await check()
-        if against is not None or opened.body.sqlite is not None:
-            return opened, differences, None
-        tracker.step("Checking the WAL")
-        return (
-            opened,
-            differences,
-            await asyncio.to_thread(restorable, open_store(place, stop), read_keys(key_files)),
-        )
-
-    opened, differences, reach = terminal.run(work(), line=lambda: format_progress(tracker), stop=stop.set)
-    failure = terminal.run(asyncio.to_thread(_remaining_failure, open_store(place, stop), opened))
+        below += access.call(lambda: verify_physical(store, opened, tracker, stop, keys=keys))
+    else:
+        access.call(lambda: loader.check_object(store, opened, tracker, stop))
+    if against is None and opened.body.sqlite is None:
+        reach = access.call(lambda: restorable(store, keys), "Checking the WAL")
+    failure = access.call(lambda: _remaining_failure(store, opened))
     found = {name: some for name, some in differences.items() if some}
-    if as_json:
+    if options.as_json:
         tables = [
             {"database": d.name, "schema": t.schema, "table": t.name, "rows": t.rows, "hash": t.hash}
             for d in opened.details.databases
@@ -247,6 +214,12 @@ def _remaining_failure(store: Store, opened: OpenedManifest) -> FailedCheck | No
 
 
 async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[str]]:
+    if opened.body.kind == "physical":
+        raise Refused(
+            f"{opened.body.name} is a physical backup and cannot be compared with a server's rows. "
+            "Restore it to check them.",
+            reason=Reason.BAD_SPEC,
+        )
     tracker.step("Comparing", tables_total=opened.details.tables)
     found: dict[str, list[str]] = {}
     names = [database.name for database in opened.details.databases]

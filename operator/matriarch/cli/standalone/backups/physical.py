@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-from dataclasses import replace
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery import restore as physical_restore
@@ -14,17 +12,11 @@ from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
-from matriarch.cli.standalone.context import (
-    cluster_store,
-    describe,
-    format_progress,
-    parse_store,
-    read_keys,
-    start_tracking,
-)
-from matriarch.cli.terminal import note, show, show_json
+from matriarch.cli.backup_options import RestoreOptions
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess, describe
+from matriarch.cli.terminal import note, show, show_json, warn
 from matriarch.common.architecture import restore_warnings
-from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -36,30 +28,26 @@ from matriarch.repository.manifest_body import Body
 from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 
 
-def restore(
-    store: str, backup_id: str, directory: Path, *, endpoint: str | None, key_files: list[Path], target: Target,
-    restore_command: str | None, allow_unencrypted: bool, accept_suspect: bool, reuse: Path | None, jobs: int,
-    max_rate: int | None, as_json: bool,
-) -> None:  # fmt: skip
-    """Restore a physical backup into `directory`.
-
-    Without `restore_command`, the WAL archive is not used. Files in the data directory `reuse` that match the backup
-    are copied instead of downloaded.
-    """
-    stop, tracker = start_tracking(max_rate)
+def restore(directory: Path, options: RestoreOptions) -> None:
+    """Restore a physical backup into `directory`. The WAL archive is used only with --wal-archive or a target."""
+    target, access = options.recovery_target(), StoreAccess(options, options.max_rate)
+    tracker, reuse, backup_id = access.tracker, options.reuse, options.backup_id
+    fetch = options.restore_command or f"matriarch-wal --socket {wal_socket(directory)} fetch %f %p"
+    restore_command = fetch if options.wal_archive else None
     directory = directory.absolute()
 
     def fill() -> OpenedManifest:
-        keys, place = read_keys(key_files), open_store(cluster_store(store, endpoint, stop), stop)
+        keys, place = access.keys, access.open_cluster()
         timeline, wanted = None, backup_id
         if restore_command is not None:
             archived = read_archive(place, keys)
-            body = _newest_good(place, keys, target, archived, accept_suspect) if backup_id == "latest" else None
+            body = (
+                _newest_good(place, keys, target, archived, options.accept_suspect) if backup_id == "latest" else None
+            )
             # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
-            body = body or physical_restore.find(place, backup_id, keys, allow_unencrypted).body
+            body = body or physical_restore.find(place, backup_id, keys, options.allow_unencrypted).body
             # Pin the name, because another backup may become the latest.
             way = require_route(archived, body, target, torn=True)
             if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
@@ -73,20 +61,19 @@ def restore(
             target=target,
             restore_command=restore_command,
             timeline=timeline,
-            allow_unencrypted=allow_unencrypted,
-            accept_suspect=accept_suspect,
+            allow_unencrypted=options.allow_unencrypted,
+            accept_suspect=options.accept_suspect,
             reuse=reuse,
             alone=True,
-            workers=jobs,
+            workers=options.jobs,
             tracker=tracker,
-            stop=stop,
+            stop=access.stop,
         )
         return physical_restore.restore(request)
 
-    opened = terminal.run(in_thread(fill), line=lambda: format_progress(tracker), stop=stop.set)
-    for warning in restore_warnings(opened.manifest.architecture):
-        note(f"warning: {warning}")
-    if as_json:
+    opened = access.call(fill)
+    warn(*restore_warnings(opened.manifest.architecture))
+    if options.as_json:
         taken = {} if reuse is None else {"bytesTaken": tracker.reused}
         show_json(describe(opened.manifest) | taken)
         return
@@ -97,7 +84,7 @@ def restore(
         "the backup's own WAL" if restore_command is None else f"WAL from `{restore_command}` up to the recovery target"
     )
     if restore_command is not None:
-        note(f"first, run this in another terminal: matriarch wal --store {store} --directory {directory}")
+        note(f"first, run this in another terminal: matriarch wal --store {options.store} --directory {directory}")
     note(f"start PostgreSQL (postgres -D {directory}): it replays {what} and starts a new timeline")
     note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
     note("to keep the server, follow the instructions at the end of its postgresql.auto.conf")
@@ -130,39 +117,29 @@ def _newest_good(
     return found.body
 
 
-def serve_wal(store: str, directory: Path, *, endpoint: str | None, key_files: list[Path], socket: Path | None) -> None:
+def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> None:
     """Serve WAL to the recovery of `directory` until interrupted. Prefetched WAL is kept beside it until then."""
-    directory = directory.absolute()
+    directory, access = directory.absolute(), StoreAccess(options)
+    keys = access.keys
+    # Check the directory and the archive now, because the service would only log their errors.
+    try:
+        system = WalDirectory(directory).system_identifier()
+    except Unavailable:
+        raise Refused(
+            f"{directory} is not a data directory. Restore into it first: matriarch restore --store "
+            f"{options.store} --to-directory {directory} --wal-archive",
+            reason=Reason.BAD_SPEC,
+        ) from None
     config = ArchiveConfig(
         # Nothing is written to the store, so no identity is needed.
         cluster=ClusterIdentity(namespace="", name="", uid=""),
-        store=parse_store(store, endpoint),
+        store=access.call(lambda: access.cluster_spec, "inspecting the store"),
         pgdata=str(directory),
         socket=str(socket or wal_socket(directory)),
         spool=f"{directory}.wal-ahead",
         mode="fetch",
     )
-    keys = read_keys(key_files)
-
-    async def read_config() -> ArchiveConfig:
-        """Check the directory and the archive now, because the service would only log their errors."""
-        try:
-            system = WalDirectory(directory).system_identifier()
-        except Unavailable:
-            raise Refused(
-                f"{directory} is not a data directory. Restore into it first: matriarch restore --store "
-                f"{store} --to-directory {directory} --wal-archive",
-                reason=Reason.BAD_SPEC,
-            ) from None
-        stop = StopFlag()
-        try:
-            found = replace(config, store=await asyncio.to_thread(cluster_store, store, endpoint, stop))
-            await asyncio.to_thread(archive.open_wal_repository, found, system, stop, keys)
-        finally:
-            stop.set()
-        return found
-
-    config = terminal.run(read_config(), line=lambda: "inspecting the WAL archive")
+    access.call(lambda: archive.open_wal_repository(config, system, access.stop, keys), "inspecting the WAL archive")
     note(f"start PostgreSQL in {directory} now; stop this command with Ctrl-C once it accepts writes")
     try:
         terminal.run(archive.amain(config, keys))

@@ -1,57 +1,72 @@
-"""`matriarch expire`: apply retention to a SQLite store, or expire the WAL of a PostgreSQL store."""
+"""`matriarch expire` and `matriarch delete-backup`, subject to the checks in `repository/expire.py`."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 from matriarch.backup.postgresql.verify import find_damaged_survivors
 from matriarch.cli import terminal
+from matriarch.cli.backup_options import ExpireOptions
+from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import archive
-from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
-from matriarch.cli.terminal import Exit, note, show, show_json, usage
+from matriarch.cli.standalone.context import StoreAccess
+from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
 from matriarch.common.cancellation import in_thread
+from matriarch.common.progress import size
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 
 
-def expire(
-    store: str, *, endpoint: str | None, key_files: list[Path], window_days: int | None, keep_days: int | None,
-    keep_count: int | None, dry_run: bool, as_json: bool,
-) -> None:  # fmt: skip
-    where = open_store(parse_store(store, endpoint))
+def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: bool) -> None:
+    """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
+    access = StoreAccess(options)
+    keys, store = access.keys, _open(access)
+    found = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
+    chosen = {manifest.body.id: manifest.body for manifest in found}  # by ID, because another may become the latest
+    if not yes:
+        for body in chosen.values():
+            note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
+    terminal.confirm(f"Permanently delete the selected backups from {store.address}?", yes=yes)
+    damaged = () if last_good else _damaged_survivors(access, store, tuple(chosen))
+    done = access.call(
+        lambda: engine.delete(store, tuple(chosen), keys, allow_last_good=last_good, damaged=damaged),
+        "deleting",
+        interrupted="any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones",
+    )
+    files = [chosen[backup_id].file for backup_id in done]
+    show_result({"deleted": files}, "\n".join(f"{name} was deleted." for name in files), as_json=options.as_json)
 
-    def holds_sqlite() -> bool:
-        where.check()
-        ownership.require_cluster(where)
-        return ownership.holds_sqlite(where)
 
-    has_rule = keep_days is not None or keep_count is not None
-    if not terminal.run(in_thread(holds_sqlite), line=lambda: "inspecting the store"):
+def expire(options: ExpireOptions) -> None:
+    """Apply retention to a SQLite store, or expire the WAL of a PostgreSQL store."""
+    access, dry_run = StoreAccess(options), options.dry_run
+    store = _open(access)
+    has_rule = options.keep_days is not None or options.keep_count is not None
+    if not access.call(lambda: ownership.holds_sqlite(store), "inspecting the store"):
         if has_rule:
             usage(
                 "--keep-days and --keep-count apply only to SQLite backups. For PostgreSQL, set a BackupSchedule's "
                 "retention, or use `matriarch delete-backup`."
             )
-        archive.expire(
-            store, endpoint=endpoint, key_files=key_files, window_days=window_days, dry_run=dry_run, as_json=as_json
-        )
+        archive.expire(access, options)
         return
-    if window_days is not None:
+    if options.window_days is not None:
         usage("--window-days applies only to PostgreSQL's WAL archive. For SQLite, use --keep-days or --keep-count.")
-    keys, rules = read_keys(key_files), Retention(days=keep_days, count=keep_count)
+    keys, rules = access.keys, Retention(days=options.keep_days, count=options.keep_count)
     if has_rule and not dry_run:
-        rules = replace(rules, unrestorable=_damaged_survivors(where, keys, rules))
-    done = terminal.run(
-        in_thread(lambda: _retain(where, keys, rules, dry_run=dry_run or not has_rule)),
-        line=lambda: "applying retention",
+        plan = access.call(
+            lambda: engine.plan(store, catalog.read_catalog(store), keys, rules, store.now()), "reading manifests"
+        )
+        rules = replace(rules, unrestorable=_damaged_survivors(access, store, plan.delete) if plan.delete else ())
+    done = access.call(
+        lambda: _retain(store, keys, rules, dry_run=dry_run or not has_rule),
+        "applying retention",
         interrupted="`matriarch backups` lists the remaining backups",
     )
-    if as_json:
+    if options.as_json:
         show_json({"dryRun": dry_run, "deleted": list(done.deleted), "kept": done.kept, "frozen": done.frozen})
     else:
         for name in done.deleted:
@@ -66,16 +81,16 @@ def expire(
         note(f"One run deletes at most {engine.MAX_DELETIONS} backups. Run the command again to continue.")
 
 
-def _damaged_survivors(store: Store, keys: tuple[Kek, ...], rules: Retention) -> tuple[str, ...]:
-    stop, tracker = start_tracking(None)
+def _open(access: StoreAccess) -> Store:
+    """Open the store, which must be one cluster's own folder: a deletion does not look for one below it."""
+    store = access.call(access.open_checked, "inspecting the store")
+    access.call(lambda: ownership.require_cluster(store), "inspecting the store")
+    return store
 
-    def read() -> tuple[str, ...]:
-        to_delete = engine.plan(store, catalog.read_catalog(store), keys, rules, store.now()).delete
-        return find_damaged_survivors(store, to_delete, keys, tracker, stop) if to_delete else ()
 
-    return terminal.run(
-        in_thread(read), line=lambda: f"reading a backup that remains: {format_progress(tracker)}", stop=stop.set
-    )
+def _damaged_survivors(access: StoreAccess, store: Store, to_delete: tuple[str, ...]) -> tuple[str, ...]:
+    read = in_thread(lambda: find_damaged_survivors(store, to_delete, access.keys, access.tracker, access.stop))
+    return terminal.run(read, line=lambda: f"reading a backup that remains: {access.progress()}", stop=access.stop.set)
 
 
 def _retain(store: Store, keys: tuple[Kek, ...], rules: Retention, *, dry_run: bool) -> engine.Expired:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from matriarch.backup.postgresql.verify import BackupVerification, read_all, system_of, verify_metadata
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification, verify_files
 from matriarch.cli import terminal
+from matriarch.cli.backup_options import VerifyOptions
 from matriarch.cli.standalone.backups.verify_report import StoreVerification, print_report, report_json
-from matriarch.cli.standalone.context import format_progress, parse_store, read_keys, start_tracking
+from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, show_json
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
@@ -78,22 +78,17 @@ class _Verifier:
         return f"{self.doing}{format_progress(self.tracker)}"
 
 
-def verify_all(
-    store: str, *, endpoint: str | None, key_files: list[Path], allow_unencrypted: bool, max_rate: int | None,
-    as_json: bool,
-) -> None:  # fmt: skip
-    stop, tracker = start_tracking(max_rate)
-    reading = _Verifier(read_keys(key_files), allow_unencrypted, tracker, stop)
+def verify_all(options: VerifyOptions) -> None:
+    access = StoreAccess(options, options.max_rate)
+    reading = _Verifier(access.keys, options.allow_unencrypted, access.tracker, access.stop)
 
     async def work() -> list[str]:
-        spec = parse_store(store, endpoint)
-        top = open_store(spec, stop)
-        await asyncio.to_thread(top.check)
+        top = await asyncio.to_thread(access.open_checked)
         folders = await asyncio.to_thread(ownership.clusters, top)
         if not folders:
             raise Refused(f"{top.address} holds no complete backup and no WAL.", reason=Reason.BACKUP_NOT_FOUND)
         for folder in folders:
-            where = open_store(spec.below(folder), stop) if folder else top
+            where = open_store(access.spec.below(folder), access.stop) if folder else top
             reading.found.append(await asyncio.to_thread(reading.cluster, where))
         return folders
 
@@ -106,8 +101,8 @@ def verify_all(
             # Report the partial results before the error, because they may have taken hours.
             return [one.address for one in reading.found], error
 
-    folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=stop.set)
-    if as_json:
+    folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=access.stop.set)
+    if options.as_json:
         values = [report_json(one) for one in reading.found]
         show_json(values[0] if folders == [""] else {"clusters": values})
     else:

@@ -1,0 +1,93 @@
+"""Back up a database into a store, or restore it, for the commands and for `serve`.
+
+Each engine is imported on first use, so that a SQLite command does not load PostgreSQL's.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal
+
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.progress import ProgressTracker
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+
+if TYPE_CHECKING:
+    from matriarch.jobs.result import RestoreResult
+    from matriarch.sql.server import Server
+
+
+def selected_databases(server: Server) -> tuple[str, ...]:
+    """A URL that names an application database selects it. `postgres` or no database selects all, which is ()."""
+    return () if server.database is None or server.database == "postgres" else (server.database,)
+
+
+@dataclass(frozen=True, slots=True)
+class Transfer:
+    store: Store
+    keys: tuple[Kek, ...] = field(repr=False)
+    tracker: ProgressTracker
+    stop: StopFlag
+
+    def _key(self, task: BackupTask) -> Kek | None:
+        return self.keys[0] if task.encryption and self.keys else None
+
+    async def back_up_file(
+        self, path: Path, task: BackupTask, *, scratch: Path | None = None, same_database: bool = False
+    ) -> OpenedManifest:
+        from matriarch.backup.sqlite.backup import BackupRequest, backup
+
+        request = BackupRequest(
+            store=self.store,
+            path=path,
+            key=self._key(task),
+            task=task,
+            scratch=scratch,
+            same_database=same_database,
+            tracker=self.tracker,
+            stop=self.stop,
+        )
+        return await in_thread(lambda: backup(request))
+
+    async def back_up_server(
+        self, server: Server, task: BackupTask, prefer: Literal["any", "primary-only"] = "any"
+    ) -> tuple[OpenedManifest, tuple[str, ...]]:
+        """Return the logical backup and its warnings."""
+        from matriarch.backup.postgresql.dump.backup import BackupRequest, backup
+
+        request = BackupRequest(
+            store=self.store,
+            servers=[server],
+            prefer=prefer,
+            key=self._key(task),
+            task=task,
+            tracker=self.tracker,
+            stop=self.stop,
+        )
+        return await backup(request)
+
+    async def restore_file(self, path: Path, task: RestoreTask) -> RestoreResult:
+        from matriarch.backup.sqlite.restore import RestoreRequest, restore
+
+        request = RestoreRequest(
+            store=self.store, path=path, keys=self.keys, task=task, tracker=self.tracker, stop=self.stop
+        )
+        return await in_thread(lambda: restore(request))
+
+    async def restore_server(self, server: Server, task: RestoreTask) -> RestoreResult:
+        """Restore a logical backup. Warnings go to the tracker."""
+        from matriarch.backup.postgresql.load import created_roles, restore
+        from matriarch.backup.postgresql.load.request import RestoreRequest
+
+        # Try `postgres` first, because the application's database may be the one that was lost. Providers may close it.
+        servers = [replace(server, settings={**server.settings, "dbname": "postgres"}), server]
+        request = RestoreRequest(
+            store=self.store, servers=servers, keys=self.keys, task=task, tracker=self.tracker, stop=self.stop
+        )
+        done = await restore.restore(request)
+        self.tracker.warnings += created_roles.warnings(done)
+        return done
