@@ -11,11 +11,9 @@ from __future__ import annotations
 
 import re
 import secrets
-import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from functools import partial
 from typing import Any, TypeVar
@@ -23,96 +21,74 @@ from typing import Any, TypeVar
 from azure.core import MatchConditions
 from azure.storage.blob import BlobBlock, BlobClient, BlobProperties, ContainerClient
 
-from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import AzureStore
 from matriarch.repository.stores.azure_client import RANGE, make_client, require_azure_response
-from matriarch.repository.stores.azure_errors import RequestFailed, attempt, explain, unavailable
+from matriarch.repository.stores.azure_errors import RequestFailed, attempt, explain
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
-from matriarch.repository.stores.retry import with_retries
+from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large, unavailable
+from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 
 T = TypeVar("T")
 
-OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
 PART = 4 << 20  # bytes per block; small, because the library needs much of a Job's memory
 _PLANNED_BLOCKS = 12_500  # Azure allows 50,000, so an object can be four times its estimate
-_PIECE = 1 << 20
 _PAGE = 1000  # entries per page of a listing
-_TOKEN = "upload"  # noqa: S105 - the metadata key that identifies the write which created a blob
 _CONFLICTS = ("BlobAlreadyExists", "ConditionNotMet")
 
 
-class AzureBlob:
+class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
     """Implements `base.Store`."""
 
-    def __init__(
-        self,
-        spec: AzureStore,
-        stop: StopFlag | None = None,
-        *,
-        outage: float | None = None,
-        connections: int | None = None,
-    ) -> None:
-        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
-        self._spec, self._outage = spec, OUTAGE if outage is None else outage
-        self._connections = connections or 16
-        self._stop = stop or StopFlag()
-        self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
+    CONNECTIONS = 16
+    SETTLED = (MatriarchError,)
+
+    def _key_prefix(self, prefix: str) -> str:
+        key_prefix = super()._key_prefix(prefix)
         # The URL parser or the service rewrites these in a blob's name, but not in the prefix of a listing.
-        if re.search(r"\./|//|[\\\x00-\x1f]", self._prefix):
+        if re.search(r"\./|//|[\\\x00-\x1f]", key_prefix):
             raise Refused(
-                f"Azure cannot use the prefix {spec.prefix!r}. Remove backslashes, control characters, double slashes "
+                f"Azure cannot use the prefix {prefix!r}. Remove backslashes, control characters, double slashes "
                 "and dots before a slash.",
                 reason=Reason.BAD_SPEC,
             )
-        self._client: ContainerClient | None = None
-        self._client_lock = threading.Lock()
+        return key_prefix
 
     @property
     def address(self) -> str:
         return f"azure://{self._spec.account}/{self._spec.container}/{self._prefix}".rstrip("/")
 
-    def _container(self) -> ContainerClient:
-        with self._client_lock:
-            if self._client is None:
-                self._client = make_client(self._spec, self._connections, self.address)
-            return self._client
+    def _make_client(self) -> ContainerClient:
+        return make_client(self._spec, self._connections, self.address)
+
+    def _explain(self, error: Exception) -> MatriarchError:
+        return explain(error, self.address)
 
     def blob(self, key: str) -> BlobClient:
-        return self._container().get_blob_client(self._prefix + key)
+        return self.client.get_blob_client(self._prefix + key)
 
-    def check(self) -> None:
-        self.call(self._server_time, outage=15.0)
-
-    def now(self) -> datetime:
-        return self.call(self._server_time)
-
-    def _server_time(self) -> datetime:
-        """Request a minimal listing and return the response's Date header."""
+    def _date_header(self) -> str:
         dates: list[str] = []
 
         def record(response: Any) -> None:
             require_azure_response(response)
             dates.append(response.http_response.headers.get("Date", ""))
 
-        next(self._container().list_blobs(self._prefix, results_per_page=1, raw_response_hook=record).by_page())
-        return parsedate_to_datetime(dates[-1]).astimezone(UTC)
+        next(self.client.list_blobs(self._prefix, results_per_page=1, raw_response_hook=record).by_page())
+        parsedate_to_datetime(dates[-1])  # A missing or cut-off header fails here, where it is retried.
+        return dates[-1]
 
     def get(self, key: str) -> bytes | None:
         def once() -> bytes:
             download = self.blob(key).download_blob(validate_content=True)
             if download.size > MAX_GET_BYTES:
-                raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
+                raise object_too_large(self.address, key)
             return _require_size(download.readall(), download.size)
 
         return self._unless_missing(once)
 
-    @contextmanager
-    def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        yield self._pieces(key)
-
-    def _pieces(self, key: str) -> Iterator[bytes]:
+    def pieces(self, key: str) -> Iterator[bytes]:
         offset, size, etag = 0, 0, ""
 
         def next_range() -> bytes:
@@ -131,13 +107,10 @@ class AzureBlob:
             data = self.request(next_range, expected=("BlobNotFound", "ConditionNotMet", "InvalidRange"))
             if isinstance(data, RequestFailed):
                 if data.code == "BlobNotFound":
-                    raise Corrupt(f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING)
-                raise Corrupt(
-                    f"The object {self.address}/{key} was replaced while it was being read.",
-                    reason=Reason.OBJECT_CORRUPT,
-                )
-            for start in range(0, len(data), _PIECE):
-                yield data[start : start + _PIECE]
+                    raise object_missing(self.address, key)
+                raise object_replaced(self.address, key)
+            for start in range(0, len(data), PIECE):
+                yield data[start : start + PIECE]
             offset += len(data)
             if offset >= size:
                 return
@@ -154,7 +127,7 @@ class AzureBlob:
     def create(self, key: str, send: Callable[..., object]) -> None:
         """Create a blob by calling `send` with the library's options for a conditional write. Raises ObjectExists."""
         token = secrets.token_hex(16)
-        once = partial(send, metadata={_TOKEN: token}, match_condition=MatchConditions.IfMissing)
+        once = partial(send, metadata={UPLOAD_MARK: token}, match_condition=MatchConditions.IfMissing)
         # A commit discards all other uncommitted blocks of the key, so InvalidBlockList can also mean a conflict.
         result = self.request(once, expected=(*_CONFLICTS, "InvalidBlockList"))
         if not isinstance(result, RequestFailed):
@@ -162,7 +135,7 @@ class AzureBlob:
         found = self._properties(key)
         if found is None and result.code not in _CONFLICTS:
             raise unavailable(self.address, f"the uploaded blocks of {key} were discarded")
-        if found is None or found.metadata.get(_TOKEN) != token:
+        if found is None or found.metadata.get(UPLOAD_MARK) != token:
             raise ObjectExists(key)
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> BlockUpload:
@@ -180,7 +153,7 @@ class AzureBlob:
         start = self._prefix + after if self._prefix + after > below else None  # inclusive
 
         def page(marker: str | None) -> tuple[tuple[BlobProperties, ...], str | None]:
-            blobs = self._container().list_blobs(below, ["metadata"], results_per_page=_PAGE, start_from=start)
+            blobs = self.client.list_blobs(below, ["metadata"], results_per_page=_PAGE, start_from=start)
             pages: Any = blobs.by_page(marker)
             return tuple(next(pages)), pages.continuation_token
 
@@ -225,19 +198,14 @@ class AzureBlob:
                     return failure
                 raise
 
-        return self._retry(tolerant, self._outage)
+        return self.call(tolerant)
 
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
-        return self._retry(partial(attempt, once), self._outage if outage is None else outage)
-
-    def _retry(self, once: Callable[[], T], limit: float) -> T:
         try:
-            explain_error = partial(explain, where=self.address)
-            return with_retries(once, explain_error, settled=(MatriarchError,), limit=limit, stop=self._stop)
+            return super().call(partial(attempt, once), outage=outage)
         except Refused:
-            with self._client_lock:  # The next call reads the credentials again, in case they were replaced.
-                self._client = None
+            with self._making:  # The next call reads the credentials again, in case they were replaced.
+                self._made = None
             raise
 
 

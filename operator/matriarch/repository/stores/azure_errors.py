@@ -10,8 +10,9 @@ import re
 from collections.abc import Callable
 from typing import TypeVar
 
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.repository.stores.errors import clock_skewed, tls_failed, unavailable
 
 T = TypeVar("T")
 
@@ -37,7 +38,7 @@ def attempt(request: Callable[[], T]) -> T:
     """Call the client library. Raises RequestFailed, or a MatriarchError that `request` raised."""
     try:
         return request()
-    except MatriarchError:
+    except (MatriarchError, RequestFailed):
         raise
     except Exception as error:  # noqa: BLE001 - the library reports a malformed response with any type of exception
         failure = _reduce(error)
@@ -69,17 +70,11 @@ def explain(error: Exception, where: str) -> MatriarchError:
             f"The container of {where} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
         )
     if status is None and "CERTIFICATE_VERIFY_FAILED" in str(error):
-        return Refused(
-            f"The certificate of {where} is not trusted ({error}); provide its CA (REQUESTS_CA_BUNDLE or ca.crt).",
-            reason=Reason.STORE_REFUSED,
-        )
+        return tls_failed(where, str(error))
     if status is None or status >= 500 or status in _RETRYABLE or code in _RETRYABLE_CODES:
         return unavailable(where, str(error))
     if code == "RequestDateSkewed":
-        return Refused(
-            f"The clock of this machine differs too much from that of {where}; synchronize the clock.",
-            reason=Reason.CLOCK_SKEWED,
-        )
+        return clock_skewed(where)
     if status in (401, 403) or code == "InvalidAuthenticationInfo":
         return Refused(
             f"Access to {where} was denied ({error}); check the credentials and the account's firewall. A SAS token "
@@ -99,7 +94,3 @@ def explain(error: Exception, where: str) -> MatriarchError:
             reason=Reason.STORE_REFUSED,
         )
     return Refused(f"{where} rejected the request ({error}).", reason=Reason.STORE_REFUSED)
-
-
-def unavailable(where: str, text: str) -> Unavailable:
-    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from matriarch.common.cancellation import StopFlag
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import (
-    Store,
-)
+from matriarch.repository.stores.base import Store
 
 
 def open_store(
@@ -20,7 +18,7 @@ def open_store(
     if spec.s3 is not None:
         from matriarch.repository.stores.s3 import S3
 
-        s3 = S3(spec.s3, stop or StopFlag(), outage=outage, connections=connections)
+        s3 = S3(spec.s3, stop, outage=outage, connections=connections)
         if spec.s3.as_of is not None:
             from matriarch.repository.stores.s3_versions import AsOf
 
@@ -29,11 +27,11 @@ def open_store(
     if spec.gcs is not None:
         from matriarch.repository.stores.gcs import Gcs
 
-        return Gcs(spec.gcs, stop or StopFlag(), outage=outage, connections=connections)
+        return Gcs(spec.gcs, stop, outage=outage, connections=connections)
     if spec.azure is not None:
         from matriarch.repository.stores.azure_blob import AzureBlob
 
-        return AzureBlob(spec.azure, stop or StopFlag(), outage=outage, connections=connections)
+        return AzureBlob(spec.azure, stop, outage=outage, connections=connections)
     assert spec.local is not None
     from matriarch.repository.stores.local import LocalDirectory
 

@@ -12,23 +12,19 @@ and compared with the one that the store computed.
 from __future__ import annotations
 
 import secrets
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
-from functools import partial
+from datetime import datetime
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
-from matriarch.common.reasons import Reason
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.repository.spec import GcsStore
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
-from matriarch.repository.stores.gcs_errors import explain, unavailable
+from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large, unavailable
+from matriarch.repository.stores.gcs_errors import explain
 from matriarch.repository.stores.gcs_protocol import (
     BINARY,
     Crc,
@@ -42,51 +38,37 @@ from matriarch.repository.stores.gcs_protocol import (
     status_of,
     stored_crc,
 )
-from matriarch.repository.stores.retry import with_retries
+from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 
 T = TypeVar("T")
 
-OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
 CONNECT_TIMEOUT = 5.0
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 GOOGLE = "https://storage.googleapis.com"
-_PIECE = 1 << 20
 _PAGE = 1000  # entries per page of a listing
 
 
-class Gcs:
+class Gcs(RemoteStore[GcsStore, Any]):
     """Implements `base.Store`."""
 
-    def __init__(
-        self,
-        spec: GcsStore,
-        stop: StopFlag | None = None,
-        *,
-        outage: float | None = None,
-        connections: int | None = None,
-    ) -> None:
-        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
-        self._spec, self._patience = spec, outage
-        self._connections = connections or 10  # several objects at once
-        self._stop = stop or StopFlag()
-        self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
-        self._url = (spec.endpoint or GOOGLE).rstrip("/")
-        self._made: Any = None
-        self._making = threading.Lock()
+    CONNECTIONS = 10  # several objects at once
+    SETTLED = (ObjectExists, Corrupt, UploadSessionExpired, Refused)
 
     @property
     def address(self) -> str:
         return f"gs://{self._spec.bucket}/{self._prefix}".rstrip("/")
 
     @property
-    def client(self) -> Any:
-        """The library's client, created on first use."""
-        with self._making:
-            if self._made is None:
-                from matriarch.repository.stores.gcs_client import make_client
+    def _url(self) -> str:
+        return (self._spec.endpoint or GOOGLE).rstrip("/")
 
-                self._made = make_client(self._spec, self._url, self._connections, self.address)
-            return self._made
+    def _make_client(self) -> Any:
+        from matriarch.repository.stores.gcs_client import make_client
+
+        return make_client(self._spec, self._url, self._connections, self.address)
+
+    def _explain(self, error: Exception) -> MatriarchError:
+        return explain(error, self.address)
 
     @property
     def session(self) -> Any:
@@ -100,15 +82,7 @@ class Gcs:
     def blob(self, key: str) -> Any:
         return self.client.bucket(self._spec.bucket).blob(self._prefix + key)
 
-    def check(self) -> None:
-        self.call(self._look, outage=15.0)
-
-    def now(self) -> datetime:
-        date = self.call(self._look)
-        return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
-
-    def _look(self) -> str | None:
-        """Request a minimal listing and return the response's Date header."""
+    def _date_header(self) -> str | None:
         _, date = self._described(self._objects, prefix=self._prefix, maxResults="1", fields="kind")
         return date
 
@@ -132,12 +106,10 @@ class Gcs:
         def once() -> bytes:
             with self._opened(key, {}) as answer:
                 size, data = length(answer), bytearray()
-                for piece in answer.iter_content(_PIECE):
+                for piece in answer.iter_content(PIECE):
                     data += piece
                     if max(size, len(data)) > MAX_GET_BYTES:
-                        raise Corrupt(
-                            f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT
-                        )
+                        raise object_too_large(self.address, key)
                 if len(data) != size:
                     raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
                 if (expected_crc := stored_crc(answer)) is not None and expected_crc != Crc.of(bytes(data)):
@@ -146,12 +118,7 @@ class Gcs:
 
         return self._unless_missing(key, once)
 
-    @contextmanager
-    def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        """Stream an object. After a broken connection, resume by range if the generation is unchanged."""
-        yield self._pieces(key)
-
-    def _pieces(self, key: str) -> Iterator[bytes]:
+    def pieces(self, key: str) -> Iterator[bytes]:
         done, total, generation = 0, -1, ""
         crc, expected_crc = Crc(), None
         failing_since = 0.0
@@ -161,10 +128,10 @@ class Gcs:
                 with self._opened(key, more) as answer:
                     found = header(answer, "x-goog-generation")
                     if generation not in ("", found):
-                        raise self._replaced(key)
+                        raise object_replaced(self.address, key)
                     generation, total = found, done + length(answer)
                     expected_crc = expected_crc or stored_crc(answer)
-                    for piece in answer.iter_content(_PIECE):
+                    for piece in answer.iter_content(PIECE):
                         done += len(piece)
                         crc.update(piece)
                         failing_since = 0.0
@@ -173,27 +140,15 @@ class Gcs:
                     raise ConnectionError(f"the response ended at byte {done} of {total}")
             except MatriarchError:
                 raise
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - `_wait_to_resume` raises all but an outage
                 if self._is_gone(error, key):
-                    raise Corrupt(
-                        f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
-                    ) from None
+                    raise object_missing(self.address, key) from None
                 if is_precondition_failed(error):
-                    raise self._replaced(key) from None
-                explained = explain(error, self.address)
-                if not isinstance(explained, Unavailable):
-                    raise explained from error
+                    raise object_replaced(self.address, key) from None
                 failing_since = failing_since or time.monotonic()
-                if time.monotonic() - failing_since > self._outage:
-                    raise explained from error
-                self._stop.sleep(1.0)
+                self._wait_to_resume(error, failing_since)
         if expected_crc is not None and expected_crc != crc.value():
             raise unavailable(self.address, f"{key} was corrupted in transit")
-
-    def _replaced(self, key: str) -> Corrupt:
-        return Corrupt(
-            f"The object {self.address}/{key} was replaced while it was being read.", reason=Reason.OBJECT_CORRUPT
-        )
 
     @contextmanager
     def _opened(self, key: str, more: dict[str, str]) -> Iterator[Any]:
@@ -256,20 +211,11 @@ class Gcs:
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         below = f"{self._prefix}{folder}/" if folder else self._prefix
-
-        first = {"startOffset": self._prefix + after} if after else {}  # startOffset is inclusive
-        more: dict[str, str] = {}
+        query = {"prefix": below, "maxResults": str(_PAGE), "fields": "kind,items(name,size,timeCreated),nextPageToken"}
+        if after:
+            query["startOffset"] = self._prefix + after  # inclusive
         while True:
-            page, _ = self.call(
-                lambda more=more: self._described(  # type: ignore[misc] # the default binds the loop variable
-                    self._objects,
-                    prefix=below,
-                    maxResults=str(_PAGE),
-                    fields="kind,items(name,size,timeCreated),nextPageToken",
-                    **first,
-                    **more,
-                )
-            )
+            page, _ = self.call(lambda: self._described(self._objects, **query))
             for e in page.get("items", ()):
                 # Objects are immutable and an overwrite creates a new generation, so this is the write time.
                 written = datetime.fromisoformat(e["timeCreated"])
@@ -277,7 +223,7 @@ class Gcs:
                     yield Entry(key, int(e["size"]), written)
             if not page.get("nextPageToken"):
                 return
-            more = {"pageToken": page["nextPageToken"]}
+            query["pageToken"] = page["nextPageToken"]
 
     def delete(self, key: str) -> None:
         self._unless_missing(key, lambda: self.blob(key).delete(timeout=self.timeout, retry=None))
@@ -288,10 +234,6 @@ class Gcs:
 
     def discard(self, upload: UnfinishedUpload) -> None:
         """Do nothing, because `unfinished` never yields an upload."""
-
-    @property
-    def _outage(self) -> float:
-        return OUTAGE if self._patience is None else self._patience
 
     def _unless_missing(self, key: str, once: Callable[[], T]) -> T | None:
         def quiet() -> T | None:
@@ -319,21 +261,8 @@ class Gcs:
         )
         return all(found["name"] != wanted for found in page.get("items", ()))
 
-    def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
-        limit = self._outage if outage is None else outage
-        explain_error = partial(explain, where=self.address)
-        return with_retries(
-            once,
-            explain_error,
-            settled=(ObjectExists, Corrupt, UploadSessionExpired, Refused),
-            limit=limit,
-            stop=self._stop,
-        )
-
 
 PART = 16 << 20  # bytes, a multiple of 256 KiB; two parts are in memory at once
-_MARK = "upload"  # metadata key that identifies the upload which created an object
 
 
 class ResumableUpload:
@@ -375,7 +304,7 @@ class ResumableUpload:
 
         def once() -> str:
             blob = self._store.blob(self._key)
-            blob.metadata = {_MARK: self._token}
+            blob.metadata = {UPLOAD_MARK: self._token}
             try:
                 found = blob.create_resumable_upload_session(
                     content_type=BINARY, checksum=None, if_generation_match=0, timeout=self._store.timeout, retry=None
@@ -497,7 +426,7 @@ class ResumableUpload:
     def _is_there(self) -> bool:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
         found = self._store.described(self._key)
-        return found is not None and (found.get("metadata") or {}).get(_MARK) == self._token
+        return found is not None and (found.get("metadata") or {}).get(UPLOAD_MARK) == self._token
 
     def abort(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)

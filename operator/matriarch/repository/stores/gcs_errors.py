@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import ssl
 
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
 
 _RETRYABLE = {408, 429}  # retried, as is every status from 500 up
 _RATE_LIMITED = {"rateLimitExceeded", "userRateLimitExceeded"}  # returned with both 403 and 429
@@ -29,7 +30,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     if isinstance(error, auth.GoogleAuthError):
         return _explain_credentials(error, text, where)
     if isinstance(error, requests.exceptions.SSLError | ssl.SSLError):
-        return _tls(where, text)
+        return tls_failed(where, text)
     if isinstance(error, requests.exceptions.RequestException):
         # An invalid URL is a ValueError. So is invalid JSON, but that means a cut-off response.
         if isinstance(error, ValueError) and not isinstance(error, requests.exceptions.InvalidJSONError):
@@ -40,17 +41,6 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     if type(error).__name__ in ("InvalidResponse", "DataCorruption"):  # by name: the library defines them twice
         return unavailable(where, text)
     raise error
-
-
-def unavailable(where: str, text: str) -> Unavailable:
-    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)
-
-
-def bucket_missing(where: str) -> Refused:
-    bucket = where.removeprefix("gs://").split("/")[0]
-    return Refused(
-        f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
-    )
 
 
 def _reasons(error: BaseException) -> set[str]:
@@ -101,10 +91,7 @@ def _explain_credentials(error: BaseException, text: str, where: str) -> Matriar
     if isinstance(error, auth.TransportError) or getattr(error, "retryable", False) or _is_outage(error.__cause__):
         return unavailable(where, text)
     if "short-lived token" in text:  # the token service's message when the clock is hours off
-        return Refused(
-            f"The clock of this machine differs too much from that of {where}; synchronize the clock.",
-            reason=Reason.CLOCK_SKEWED,
-        )
+        return clock_skewed(where)
     return Refused(
         f"Authentication to {where} failed ({text}); check the service account and its key.",
         reason=Reason.CREDENTIALS_REFUSED,
@@ -120,13 +107,4 @@ def _is_outage(cause: BaseException | None) -> bool:
 
     return isinstance(cause, auth.TransportError) and not any(
         getattr(argument, "status", None) in (400, 401, 403, 404) for argument in cause.args
-    )
-
-
-def _tls(where: str, text: str) -> MatriarchError:
-    if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
-        return unavailable(where, text)
-    return Refused(
-        f"The certificate of {where} is not trusted ({text}); provide its CA (REQUESTS_CA_BUNDLE or ca.crt).",
-        reason=Reason.STORE_REFUSED,
     )

@@ -15,19 +15,18 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from email.utils import parsedate_to_datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
-from matriarch.repository.stores.retry import with_retries
+from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large
+from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 from matriarch.repository.stores.s3_errors import (
     NAMED,
     code_of,
@@ -48,62 +47,49 @@ T = TypeVar("T")
 
 LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal"))
 """Top-level names whose objects are written once and get Object Lock. Markers must stay writable."""
-OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
+IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
-_PIECE = 1 << 20
 
 
-class S3:
+class S3(RemoteStore[S3Store, "S3Client"]):
     """Implements `base.Store`."""
 
-    def __init__(
-        self,
-        spec: S3Store,
-        stop: StopFlag | None = None,
-        *,
-        outage: float | None = None,
-        connections: int | None = None,
-    ) -> None:
-        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
-        self._spec, self._patience = spec, outage
-        self._connections = connections or 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
-        self._stop = stop or StopFlag()
-        self._bucket = spec.bucket
-        self._prefix = spec.prefix.strip("/") + "/" if spec.prefix.strip("/") else ""
-        self._made: S3Client | None = None
+    CONNECTIONS = 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
+    SETTLED = (ObjectExists, Corrupt)
 
     @property
     def address(self) -> str:
-        return f"s3://{self._bucket}/{self._prefix}".rstrip("/")
+        return f"s3://{self._spec.bucket}/{self._prefix}".rstrip("/")
 
-    @property
-    def _outage(self) -> float:
-        return OUTAGE if self._patience is None else self._patience
+    def _make_client(self) -> S3Client:
+        return _client(self._spec, self._connections)
 
-    @property
-    def client(self) -> S3Client:
-        if self._made is None:
-            self._made = _client(self._spec, self._connections)
-        return self._made
+    def _explain(self, error: Exception) -> MatriarchError:
+        return explain(error, self.address)
+
+    def _date_header(self) -> str | None:
+        # List instead of HeadBucket, because a HEAD response has no body to explain an error.
+        answer = self.client.list_objects_v2(Bucket=self._spec.bucket, Prefix=self._prefix, MaxKeys=1)
+        return answer["ResponseMetadata"]["HTTPHeaders"].get("date")
+
+    def locate(self, key: str) -> dict[str, Any]:
+        return {"Bucket": self._spec.bucket, "Key": self._prefix + key}
 
     def check(self) -> None:
-        # List instead of HeadBucket, because a HEAD response has no body to explain an error.
-        self._call(
-            lambda: self.client.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1), outage=15.0
-        )
+        super().check()
         if self._spec.lock is not None:
-            self._call(self._require_lock, outage=15.0)
+            self.call(self._require_lock, outage=15.0)
 
     def _require_lock(self) -> None:
         """Fail if the bucket has no Object Lock, before anything is written unprotected."""
         try:
-            found = self.client.get_object_lock_configuration(Bucket=self._bucket)["ObjectLockConfiguration"]
+            found = self.client.get_object_lock_configuration(Bucket=self._spec.bucket)["ObjectLockConfiguration"]
         except Exception as error:
             raise explain_lock(error, self.address) from error
         if found.get("ObjectLockEnabled") != "Enabled":
             raise explain_lock(None, self.address)
 
-    def _protection(self, key: str) -> dict[str, Any]:
+    def protection(self, key: str) -> dict[str, Any]:
         """Return the Object Lock and server-side encryption arguments of a request that creates the object."""
         arguments: dict[str, Any] = {}
         if (lock := self._spec.lock) is not None and key.partition("/")[0] in LOCKED:
@@ -117,70 +103,53 @@ class S3:
 
     def get(self, key: str) -> bytes | None:
         def once() -> bytes:
-            answer = self.client.get_object(Bucket=self._bucket, Key=self._prefix + key)
+            answer = self.client.get_object(**self.locate(key))
             with answer["Body"] as body:
                 data = body.read(MAX_GET_BYTES + 1)
             if len(data) > MAX_GET_BYTES:
-                raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
+                raise object_too_large(self.address, key)
             # A size-limited read does not report a connection that ended early.
             if len(data) < (size := required_field(answer, "ContentLength")):
                 raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
             return data
 
-        return self._unless_missing(once, key)
-
-    @contextmanager
-    def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        """Stream an object. After a broken connection, resume by range if the ETag is unchanged."""
-        yield self.pieces(key)
+        return self.unless_missing(once, key)
 
     def pieces(self, key: str, **of: Any) -> Iterator[bytes]:
         """Yield the object's bytes. `of` holds GetObject arguments that select a version."""
         done, etag, total = 0, "", -1
-        failures_since = 0.0
+        failing_since = 0.0
         while total < 0 or done < total:
             try:
                 more: dict[str, Any] = {"Range": f"bytes={done}-", "IfMatch": etag} if done else {}
-                answer = self.client.get_object(Bucket=self._bucket, Key=self._prefix + key, **of, **more)
+                answer = self.client.get_object(**self.locate(key), **of, **more)
                 etag = required_field(answer, "ETag")
                 total = done + required_field(answer, "ContentLength")
                 with answer["Body"] as body:
-                    while piece := body.read(_PIECE):
+                    while piece := body.read(PIECE):
                         done += len(piece)
-                        failures_since = 0.0
+                        failing_since = 0.0
                         yield piece
                 if done < total:
                     raise ConnectionError(f"the response ended at byte {done} of {total}")
                 return
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 - `_wait_to_resume` raises all but an outage
                 if self._is_gone(error, key):
-                    raise Corrupt(
-                        f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING
-                    ) from None
+                    raise object_missing(self.address, key) from None
                 if is_precondition_failed(error):
-                    raise Corrupt(
-                        f"The object {self.address}/{key} was replaced while it was being read.",
-                        reason=Reason.OBJECT_CORRUPT,
-                    ) from None
-                explained = explain(error, self.address)
-                if not isinstance(explained, Unavailable):
-                    raise explained from error
-                failures_since = failures_since or time.monotonic()
-                if time.monotonic() - failures_since > self._outage:
-                    raise explained from error
-                self._stop.sleep(1.0)
+                    raise object_replaced(self.address, key) from None
+                failing_since = failing_since or time.monotonic()
+                self._wait_to_resume(error, failing_since)
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         condition: dict[str, Any] = {"IfNoneMatch": "*"} if if_absent else {}
-        condition |= self._protection(key)
+        condition |= self.protection(key)
         lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
 
         def once() -> None:
             nonlocal lost
             try:
-                self.client.put_object(
-                    Bucket=self._bucket, Key=self._prefix + key, Body=data, ContentMD5=md5(data), **condition
-                )
+                self.client.put_object(**self.locate(key), Body=data, ContentMD5=md5(data), **condition)
             except Exception as error:
                 if if_absent and is_not_implemented(error):
                     raise no_conditional_writes(self.address) from error
@@ -193,89 +162,69 @@ class S3:
                 if not (lost and self.get(key) == data):
                     raise ObjectExists(key) from None
 
-        self._call(once)
+        self.call(once)
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> MultipartUpload:
         return MultipartUpload(self, key, estimate, part)
 
     def size(self, key: str) -> int | None:
-        return self._unless_missing(
-            lambda: required_field(
-                self.client.head_object(Bucket=self._bucket, Key=self._prefix + key), "ContentLength"
-            ),
+        return self.unless_missing(
+            lambda: required_field(self.client.head_object(**self.locate(key)), "ContentLength"),
             key,
         )
 
-    def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        token: dict[str, Any] = {"StartAfter": self._prefix + after} if after else {}
+    def _pages(self, operation: str, prefix: str, *markers: str, **start: Any) -> Iterator[Any]:
+        """Yield the pages of a listing. Each request after the first takes its `markers` from the page before."""
+
+        def once() -> Any:
+            page = getattr(self.client, operation)(Bucket=self._spec.bucket, Prefix=self._prefix + prefix, **start)
+            required_field(page, "IsTruncated")  # The objects that a cut-off response omits would be taken as deleted.
+            return page
+
         while True:
-            page = self._call(
-                lambda token=token: _require_complete_page(  # type: ignore[misc] # the default binds the loop variable
-                    self.client.list_objects_v2(
-                        Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/" if folder else self._prefix, **token
-                    )
-                )
-            )
+            yield (page := self.call(once))
+            if not page["IsTruncated"]:
+                return
+            required, *optional = markers
+            start = {required: page[f"Next{required}"], **{name: page.get(f"Next{name}", "") for name in optional}}
+
+    def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
+        start = {"StartAfter": self._prefix + after} if after else {}
+        for page in self._pages("list_objects_v2", f"{folder}/" if folder else "", "ContinuationToken", **start):
             for found in page.get("Contents", ()):
                 if not is_stray(key := found["Key"].removeprefix(self._prefix)):
                     yield Entry(key, found["Size"], found["LastModified"])
-            if not page.get("IsTruncated"):
-                return
-            token = {"ContinuationToken": page["NextContinuationToken"]}
 
     def delete(self, key: str) -> None:
-        self._call(lambda: self.client.delete_object(Bucket=self._bucket, Key=self._prefix + key))
+        self.call(lambda: self.client.delete_object(**self.locate(key)))
 
     def unfinished(self) -> Iterator[UnfinishedUpload]:
-        markers: dict[str, Any] = {}
-        while True:
-            page = self._call(
-                lambda markers=markers: _require_complete_page(  # type: ignore[misc]  # as above
-                    self.client.list_multipart_uploads(Bucket=self._bucket, Prefix=self._prefix, **markers)
-                )
-            )
+        for page in self._pages("list_multipart_uploads", "", "KeyMarker", "UploadIdMarker"):
             for found in page.get("Uploads", ()):
                 yield UnfinishedUpload(found["Key"].removeprefix(self._prefix), found["UploadId"], found["Initiated"])
-            if not page.get("IsTruncated"):
-                return
-            markers = {"KeyMarker": page["NextKeyMarker"], "UploadIdMarker": page.get("NextUploadIdMarker", "")}
 
     def discard(self, upload: UnfinishedUpload) -> None:
         def once() -> None:
-            self.client.abort_multipart_upload(Bucket=self._bucket, Key=self._prefix + upload.key, UploadId=upload.id)
+            self.client.abort_multipart_upload(**self.locate(upload.key), UploadId=upload.id)
 
-        self._unless_missing(once)
-
-    def now(self) -> datetime:
-        answer = self._call(lambda: self.client.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1))
-        date = answer["ResponseMetadata"]["HTTPHeaders"].get("date")
-        return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
+        self.unless_missing(once)
 
     def versions(self, begin: str) -> Iterator[tuple[str, int | None, datetime, bool, str]]:
         """Yield (key, size, time, is latest, version ID) for all versions under a prefix.
 
         The size is None for a delete marker.
         """
-        markers: dict[str, Any] = {}
-        while True:
-            page = self._call(
-                lambda markers=markers: _require_complete_page(  # type: ignore[misc]  # as above
-                    self.client.list_object_versions(Bucket=self._bucket, Prefix=self._prefix + begin, **markers)
-                )
-            )
+        for page in self._pages("list_object_versions", begin, "KeyMarker", "VersionIdMarker"):
             for v in page.get("Versions", ()):
                 yield v["Key"].removeprefix(self._prefix), v["Size"], v["LastModified"], v["IsLatest"], v["VersionId"]
             for d in page.get("DeleteMarkers", ()):
                 yield d["Key"].removeprefix(self._prefix), None, d["LastModified"], d["IsLatest"], d["VersionId"]
-            if not page.get("IsTruncated"):
-                return
-            markers = {"KeyMarker": page["NextKeyMarker"], "VersionIdMarker": page.get("NextVersionIdMarker", "")}
 
     def is_versioned(self) -> bool:
         """Return whether versioning is enabled or suspended. A suspended bucket keeps its existing versions."""
-        return bool(self._call(lambda: self.client.get_bucket_versioning(Bucket=self._bucket)).get("Status"))
+        return bool(self.call(lambda: self.client.get_bucket_versioning(Bucket=self._spec.bucket)).get("Status"))
 
-    def _unless_missing(self, once: Callable[[], T], key: str | None = None) -> T | None:
+    def unless_missing(self, once: Callable[[], T], key: str | None = None) -> T | None:
         """Call `once` with retries, and return None if the object `key` is missing. For an upload, `key` is None."""
 
         def quiet() -> T | None:
@@ -286,7 +235,7 @@ class S3:
                     return None
                 raise
 
-        return self._call(quiet)
+        return self.call(quiet)
 
     def _is_gone(self, error: BaseException, key: str | None) -> bool:
         """Return whether the store confirms that the object is missing.
@@ -299,17 +248,8 @@ class S3:
         return key is not None and not self._lists(key)
 
     def _lists(self, key: str) -> bool:
-        wanted = self._prefix + key
-        page = self._call(
-            lambda: _require_complete_page(self.client.list_objects_v2(Bucket=self._bucket, Prefix=wanted, MaxKeys=1))
-        )
-        return any(found["Key"] == wanted for found in page.get("Contents", ()))
-
-    def _call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        """Retry for the length of an outage. botocore's own retries last only seconds."""
-        limit = self._outage if outage is None else outage
-        explain_error = partial(explain, where=self.address)
-        return with_retries(once, explain_error, settled=(ObjectExists, Corrupt), limit=limit, stop=self._stop)
+        page = next(self._pages("list_objects_v2", key, MaxKeys=1))
+        return any(found["Key"] == self._prefix + key for found in page.get("Contents", ()))
 
 
 def _client(spec: S3Store, connections: int) -> S3Client:
@@ -365,17 +305,9 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         raise explain(error, f"s3://{spec.bucket}") from error
 
 
-def _require_complete_page(page: T) -> T:
-    """Reject a cut-off listing response, because the objects it omits would be taken as deleted."""
-    required_field(page, "IsTruncated")
-    return page
-
-
 PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup/backups.md
 MAX_PARTS = 10_000
-IN_FLIGHT = 2  # parts being sent while the next one fills
 ROOM = 144 << 20  # total bytes of parts in memory; the larger parts of large backups are sent one at a time
-_MARK = "upload"  # metadata key that identifies the upload which created a multipart object
 
 
 def part_size(estimate: int, number: int, least: int | None = None) -> int:
@@ -394,6 +326,7 @@ class MultipartUpload:
 
     def __init__(self, store: S3, key: str, estimate: int, part: int | None) -> None:
         self._store, self._key, self._size = store, key, partial(part_size, estimate, least=part)
+        self._target = store.locate(key)
         self._buffer = bytearray()
         self._id: str | None = None
         self._sent: list[str] = []  # ETags in order
@@ -401,9 +334,6 @@ class MultipartUpload:
         self._begun = 0
         self._token = secrets.token_hex(16)  # identifies the finished object as this upload's
         self._pool = ThreadPoolExecutor(max_workers=IN_FLIGHT, thread_name_prefix="upload")
-
-    def _target(self) -> dict[str, Any]:
-        return {"Bucket": self._store._bucket, "Key": self._store._prefix + self._key}  # noqa: SLF001 - internal to the store
 
     def write(self, data: bytes) -> None:
         left = memoryview(data)
@@ -420,19 +350,14 @@ class MultipartUpload:
 
     def _send(self) -> None:
         """Send the buffer as a part, without copying it. Block until there is memory for the next part."""
-        call = self._store._call  # noqa: SLF001 - internal to the store
+        call = self._store.call
         client = self._store.client
         if self._id is None:
             # A retry may leave an empty upload behind, which `catalog.sweep` removes.
-            kept = self._store._protection(self._key)  # noqa: SLF001 - internal to the store
-            mark = {_MARK: self._token}
-            self._id = str(
-                call(
-                    lambda: required_field(
-                        client.create_multipart_upload(**self._target(), Metadata=mark, **kept), "UploadId"
-                    )
-                )
-            )
+            kept = self._store.protection(self._key)
+            mark = {UPLOAD_MARK: self._token}
+            create = partial(client.create_multipart_upload, **self._target, Metadata=mark, **kept)
+            self._id = str(call(lambda: required_field(create(), "UploadId")))
         while len(self._flying) >= IN_FLIGHT:
             self._land()
         self._begun += 1
@@ -440,20 +365,9 @@ class MultipartUpload:
         part, self._buffer = self._buffer, bytearray()
 
         def send() -> str:
-            digest = md5(part)  # in the upload thread, so that the writer can fill the next part
-            answer = call(
-                lambda: required_field(
-                    client.upload_part(
-                        **self._target(),
-                        PartNumber=number,
-                        UploadId=upload,
-                        Body=part,  # type: ignore[arg-type] # botocore accepts a bytearray despite its types
-                        ContentMD5=digest,
-                    ),
-                    "ETag",
-                )
-            )
-            return str(answer)
+            # The digest is computed in the upload thread, so that the writer can fill the next part.
+            request = {**self._target, "PartNumber": number, "UploadId": upload, "Body": part, "ContentMD5": md5(part)}
+            return str(call(lambda: required_field(client.upload_part(**request), "ETag")))
 
         self._flying.append((len(part), self._pool.submit(send)))
         following = self._size(number + 1)
@@ -480,7 +394,7 @@ class MultipartUpload:
             nonlocal lost
             try:
                 self._store.client.complete_multipart_upload(
-                    **self._target(), UploadId=str(self._id), MultipartUpload={"Parts": parts}, IfNoneMatch="*"
+                    **self._target, UploadId=str(self._id), MultipartUpload={"Parts": parts}, IfNoneMatch="*"
                 )
             except Exception as error:
                 if is_not_implemented(error):
@@ -493,15 +407,15 @@ class MultipartUpload:
                     raise ObjectExists(self._key) from None
                 raise
 
-        self._store._call(once)  # noqa: SLF001 - internal to the store
+        self._store.call(once)
         self._id = None  # nothing is left to abort
 
     def _is_there(self) -> bool:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
         client = self._store.client
-        found = self._store._unless_missing(lambda: client.head_object(**self._target()), self._key)  # noqa: SLF001
+        found = self._store.unless_missing(lambda: client.head_object(**self._target), self._key)
         metadata = found.get("Metadata", {}) if found is not None else {}
-        return any(name.lower() == _MARK and value == self._token for name, value in metadata.items())
+        return any(name.lower() == UPLOAD_MARK and value == self._token for name, value in metadata.items())
 
     def abort(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)
@@ -510,7 +424,7 @@ class MultipartUpload:
                 flying.result(timeout=30)
         if self._id is not None:
             with suppress(Exception):  # the store may be down; `catalog.sweep` removes what is left
-                self._store.client.abort_multipart_upload(**self._target(), UploadId=self._id)
+                self._store.client.abort_multipart_upload(**self._target, UploadId=self._id)
 
 
 def md5(data: bytes | bytearray) -> str:

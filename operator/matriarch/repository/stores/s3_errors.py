@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
 
 _RETRYABLE = {
     "SlowDown", "ServiceUnavailable", "InternalError", "RequestTimeout", "RequestTimeoutException", "Throttling",
@@ -36,17 +38,18 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         return error
     if isinstance(error, boto.ClientError):
         return _explain_response(error, where)
+    tls = partial(tls_failed, ca_variable="AWS_CA_BUNDLE")
     table: tuple[tuple[type[BaseException], Callable[[str, str], MatriarchError]], ...] = (
         (boto.NoCredentialsError, _no_credentials),
         (boto.PartialCredentialsError, _no_credentials),
         (boto.NoRegionError, _no_region),
-        (boto.SSLError, _tls),
-        (ssl.SSLError, _tls),
+        (boto.SSLError, tls),
+        (ssl.SSLError, tls),
         (boto.ParamValidationError, _refused),
         (boto.InvalidRegionError, _refused),
         (ValueError, _refused),
-        (boto.BotoCoreError, _unavailable),
-        (OSError, _unavailable),
+        (boto.BotoCoreError, unavailable),
+        (OSError, unavailable),
     )
     text = " ".join(str(error).split())[:300]
     if "header value" in text:  # http.client quotes the value, which may be a credential
@@ -55,7 +58,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         if isinstance(error, kind):
             return make(where, text)
     if type(error).__module__.startswith("urllib3"):
-        return _unavailable(where, text)
+        return unavailable(where, text)
     raise error
 
 
@@ -84,16 +87,10 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
     code = str(answer.get("Error", {}).get("Code", ""))
     text = str(answer.get("Error", {}).get("Message", ""))[:300]
     status = int(answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
-    bucket = where.removeprefix("s3://").split("/")[0]
     if code == "NoSuchBucket":
-        return Refused(
-            f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
-        )
+        return bucket_missing(where)
     if code == "RequestTimeTooSkewed":
-        return Refused(
-            f"The clock of this machine differs too much from that of {where}; synchronize the clock.",
-            reason=Reason.CLOCK_SKEWED,
-        )
+        return clock_skewed(where)
     if code in _REFUSED_KEYS:
         return Refused(
             f"{where} rejected the credentials ({code}); check the access key, secret key and region.",
@@ -120,7 +117,7 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
             reason=Reason.STORE_REFUSED,
         )
     if (code in _RETRYABLE or status >= 500) and not is_not_implemented(error):
-        return _unavailable(where, f"{code or status}: {text}")
+        return unavailable(where, f"{code or status}: {text}")
     return Refused(f"{where} rejected the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
 
 
@@ -144,21 +141,8 @@ def _no_region(where: str, _: str) -> MatriarchError:
     return Refused(f"The region of {where} is unknown; set AWS_REGION.", reason=Reason.STORE_REFUSED)
 
 
-def _tls(where: str, text: str) -> MatriarchError:
-    if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
-        return _unavailable(where, text)
-    return Refused(
-        f"The certificate of {where} is not trusted ({text}); provide its CA (AWS_CA_BUNDLE or ca.crt).",
-        reason=Reason.STORE_REFUSED,
-    )
-
-
 def _refused(where: str, text: str) -> MatriarchError:
     return Refused(f"The settings of {where} are invalid: {text}", reason=Reason.STORE_REFUSED)
-
-
-def _unavailable(where: str, text: str) -> MatriarchError:
-    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)
 
 
 def code_of(error: BaseException) -> str:

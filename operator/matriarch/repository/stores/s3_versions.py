@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NoReturn
 
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, UnfinishedUpload, Upload, is_stray
+from matriarch.repository.stores.errors import object_missing, object_too_large
 from matriarch.repository.stores.s3 import S3
 
 
@@ -97,13 +98,13 @@ class AsOf:
         if (version := self._of(key)) is None:
             return None
         if version.size > MAX_GET_BYTES:
-            raise Corrupt(f"{self.address}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)
+            raise object_too_large(self.address, key)
         return b"".join(self._bucket.pieces(key, VersionId=version.id))
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
         if (version := self._of(key)) is None:
-            raise Corrupt(f"The object {self.address}/{key} is missing.", reason=Reason.OBJECT_MISSING)
+            raise object_missing(self.address, key)
         yield self._bucket.pieces(key, VersionId=version.id)
 
     def size(self, key: str) -> int | None:

@@ -19,7 +19,6 @@ from dev.gcs import GcsServer
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.repository.spec import GcsStore
-from matriarch.repository.stores import gcs as gcs_module
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup.gcsbed import Tokens, gcs, gcs_spec, tokens
@@ -173,7 +172,7 @@ def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
 
 def test_the_server_stays_away(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
-    monkeypatch.setattr(gcs_module, "OUTAGE", 3.0)
+    monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
     store = gcs(own_server, "backups")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))

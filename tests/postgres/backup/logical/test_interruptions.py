@@ -31,7 +31,6 @@ from matriarch.jobs.spec import BackupTask, JobSpec
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, manifest_reader
 from matriarch.repository.spec import LocalStore, StoreSpec
-from matriarch.repository.stores import s3 as s3_module
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, job_environment, keys_in, local, make_backup, s3, s3_spec
@@ -311,7 +310,7 @@ def test_the_store_dies_in_the_middle(
     tmp_path: Path, source: Postgres, small: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No manifest, a reason, and the next attempt works."""
-    monkeypatch.setattr(s3_module, "OUTAGE", 2.0)
+    monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 2.0)
     with s3_server.temporary(tmp_path / "s3") as server:
         server.make_bucket("backups")
         store = s3(server, "backups", tmp_path / "c")

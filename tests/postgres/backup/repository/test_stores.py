@@ -15,7 +15,6 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.repository import ownership
 from matriarch.repository.spec import LocalStore, S3Store
 from matriarch.repository.stores import gcs as stores_gcs
-from matriarch.repository.stores import s3 as s3_module
 from matriarch.repository.stores import s3 as stores_s3
 from matriarch.repository.stores.azure_blob import AzureBlob
 from matriarch.repository.stores.base import ObjectExists, Store
@@ -208,7 +207,7 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: S3Server
 
 def test_the_server_stays_away(own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
-    monkeypatch.setattr(s3_module, "OUTAGE", 3.0)
+    monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
     store = s3(own_server, "backups", tmp_path / "c")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))

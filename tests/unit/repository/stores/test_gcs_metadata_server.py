@@ -16,7 +16,7 @@ from google.auth.transport.requests import Request
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.repository.stores.gcs_errors import explain
-from matriarch.repository.stores.retry import with_retries
+from matriarch.repository.stores.remote import with_retries
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.stores.base import ObjectExists
-from matriarch.repository.stores.retry import with_retries
+from matriarch.repository.stores.remote import with_retries
 
 
 class Quick(StopFlag):

@@ -1,0 +1,41 @@
+"""The failures that all kinds of store report in the same words. `where` is the store's address."""
+
+from __future__ import annotations
+
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
+
+
+def unavailable(where: str, text: str) -> Unavailable:
+    return Unavailable(f"The store {where} is unavailable ({text}).", reason=Reason.STORE_UNAVAILABLE)
+
+
+def bucket_missing(where: str) -> Refused:
+    bucket = where.split("://", maxsplit=1)[-1].partition("/")[0]
+    return Refused(
+        f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
+    )
+
+
+def clock_skewed(where: str) -> Refused:
+    message = f"The clock of this machine differs too much from that of {where}; synchronize the clock."
+    return Refused(message, reason=Reason.CLOCK_SKEWED)
+
+
+def tls_failed(where: str, text: str, ca_variable: str = "REQUESTS_CA_BUNDLE") -> MatriarchError:
+    if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
+        return unavailable(where, text)
+    message = f"The certificate of {where} is not trusted ({text}); provide its CA ({ca_variable} or ca.crt)."
+    return Refused(message, reason=Reason.STORE_REFUSED)
+
+
+def object_missing(where: str, key: str) -> Corrupt:
+    return Corrupt(f"The object {where}/{key} is missing.", reason=Reason.OBJECT_MISSING)
+
+
+def object_replaced(where: str, key: str) -> Corrupt:
+    return Corrupt(f"The object {where}/{key} was replaced while it was being read.", reason=Reason.OBJECT_CORRUPT)
+
+
+def object_too_large(where: str, key: str) -> Corrupt:
+    return Corrupt(f"{where}/{key} is too large for a metadata object.", reason=Reason.OBJECT_CORRUPT)

@@ -1,0 +1,121 @@
+"""What the stores for S3, Google Cloud Storage and Azure share: a client, and retries that outlast an outage."""
+
+from __future__ import annotations
+
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from typing import ClassVar, Generic, TypeVar
+
+from matriarch.common.backoff import backoffs
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.repository.spec import AzureStore, GcsStore, S3Store
+
+T = TypeVar("T")
+Spec = TypeVar("Spec", bound=S3Store | GcsStore | AzureStore)
+Client = TypeVar("Client")
+
+OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
+PIECE = 1 << 20  # bytes that a read yields at once
+UPLOAD_MARK = "upload"  # metadata key that identifies the upload which created an object
+_FIRST, _LONGEST = 0.5, 10.0  # seconds between attempts
+
+
+class RemoteStore(ABC, Generic[Spec, Client]):
+    CONNECTIONS: ClassVar[int]
+    SETTLED: ClassVar[tuple[type[Exception], ...]]
+    """The errors that `call` raises unchanged."""
+
+    def __init__(
+        self, spec: Spec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
+    ) -> None:
+        """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
+        self._spec, self._patience = spec, outage
+        self._connections = connections or self.CONNECTIONS
+        self._stop = stop or StopFlag()
+        self._prefix = self._key_prefix(spec.prefix)
+        self._made: Client | None = None
+        self._making = threading.Lock()
+
+    @abstractmethod
+    def _make_client(self) -> Client: ...
+
+    @abstractmethod
+    def _explain(self, error: Exception) -> MatriarchError: ...
+
+    @abstractmethod
+    def _date_header(self) -> str | None:
+        """Request a minimal listing and return the response's Date header."""
+
+    @abstractmethod
+    def pieces(self, key: str) -> Iterator[bytes]:
+        """Yield an object's bytes. After a broken connection, resume by range if the object is unchanged."""
+
+    def _key_prefix(self, prefix: str) -> str:
+        return prefix.strip("/") + "/" if prefix.strip("/") else ""
+
+    @property
+    def _outage(self) -> float:
+        return OUTAGE if self._patience is None else self._patience
+
+    @property
+    def client(self) -> Client:
+        """The library's client, created on first use."""
+        with self._making:
+            if self._made is None:
+                self._made = self._make_client()
+            return self._made
+
+    def check(self) -> None:
+        self.call(self._date_header, outage=15.0)
+
+    def now(self) -> datetime:
+        date = self.call(self._date_header)
+        return parsedate_to_datetime(date).astimezone(UTC) if date else datetime.now(UTC)
+
+    @contextmanager
+    def read(self, key: str) -> Iterator[Iterator[bytes]]:
+        yield self.pieces(key)
+
+    def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
+        """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
+        limit = self._outage if outage is None else outage
+        return with_retries(once, self._explain, settled=self.SETTLED, limit=limit, stop=self._stop)
+
+    def _wait_to_resume(self, error: Exception, failing_since: float) -> None:
+        """Pause after a broken read. Raise if the error is permanent, or no data has arrived for a whole outage."""
+        explained = self._explain(error)
+        if not isinstance(explained, Unavailable) or time.monotonic() - failing_since > self._outage:
+            raise explained from error
+        self._stop.sleep(1.0)
+
+
+def with_retries(
+    once: Callable[[], T],
+    explain: Callable[[Exception], MatriarchError],
+    *,
+    settled: tuple[type[Exception], ...],
+    limit: float,
+    stop: StopFlag,
+) -> T:
+    """Call `once` until it succeeds, and return its result.
+
+    `settled` errors are raised unchanged. `explain` converts all others: Unavailable is retried for up to `limit`
+    seconds, and the rest are raised immediately. `stop` interrupts the wait.
+    """
+    began, pauses = time.monotonic(), backoffs(_FIRST, _LONGEST)
+    while True:
+        try:
+            return once()
+        except settled:
+            raise
+        except Exception as error:
+            explained, pause = explain(error), next(pauses)
+            if not isinstance(explained, Unavailable) or time.monotonic() - began + pause > limit:
+                raise explained from error
+        stop.sleep(pause)
