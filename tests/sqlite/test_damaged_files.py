@@ -1,16 +1,24 @@
 """Every caller of the integrity check gives the same verdict on the same file."""
 
+import asyncio
 import contextlib
 import sqlite3
 
 import pytest
+from typer.testing import CliRunner
 
 from matriarch.backup.sqlite import backup
+from matriarch.cli.main import app
+from matriarch.cli.serve.backend import LocalBackend
+from matriarch.cli.serve.settings import BackupPolicy, Settings, prepare_store
+from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.common.errors import Corrupt
 from matriarch.insights.sqlite.inspections import inspect
 from matriarch.insights.sqlite.reader import Reader
+from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.move.source import open_source
 from matriarch.sql.sqlite.integrity import Integrity
+from matriarch.web.backend import Selection
 from tests.sqlite.support import execute
 
 pytestmark = pytest.mark.core
@@ -84,6 +92,25 @@ def test_backup_move_and_inspect_agree(project, schema, damage):
         check_for_move(path)
     assert not inspect(Reader(path, 60), "integrity").healthy
     assert project.restore(project.folder / "copy.db").rows == good.rows
+
+
+@pytest.mark.parametrize("damage", [None, lose_rows, zero_page, truncate])
+def test_the_commands_and_serve_agree(project, damage):
+    path, url, store = project.database, f"file:{project.database}", project.store.address
+    create(path, SCHEMAS["collation of another table"])
+    if damage:
+        damage_file(path, damage)
+    commands = {
+        "backup": ["--store", store, "--unencrypted"],
+        "inspect": ["integrity"],
+        "maintain": ["--task", "integrity"],
+    }
+    for command, options in commands.items():
+        done = CliRunner().invoke(app, [command, *options, "--url", url], catch_exceptions=False)
+        assert done.exit_code == (1 if damage else 0), (command, done.output)
+    settings = Settings(url, prepare_store(store, None), BackupPolicy(cron=None))
+    backend = LocalBackend(settings, SqliteDatabase(path), SqliteSource(path))
+    assert asyncio.run(backend.inspect(Selection(), "integrity")).healthy == (damage is None)
 
 
 def test_indexes_are_compared_in_the_tables_that_need_no_collation(project):

@@ -19,6 +19,7 @@ from matriarch.cli.kubernetes.doctor import backup_facts
 from matriarch.cli.main import app
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.settings import BackupPolicy, Settings
+from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.controller.backup.reconcile import reconcile_cluster_backups
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
@@ -28,9 +29,11 @@ from matriarch.repository import expire
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
-from matriarch.web import responses
+from matriarch.web import health, responses
 from matriarch.web.backend import Selection
+from matriarch.web.kubernetes import clusters
 from matriarch.web.kubernetes.recovery import recovery
+from tests.sqlite.support import execute
 from tests.unit.support import backups_namespace as kubernetes
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import add, fail_check, ids, store
@@ -107,10 +110,12 @@ def fill(store, root: Path, case):
 
 async def serve(root):
     settings = Settings("", StoreSpec(local=LocalStore(path=str(root))), BackupPolicy(cron=None, keys=(KEY,)))
-    database = Mock()
-    database.name = "orders"
-    backend = LocalBackend(settings, database, Mock())
-    return await backend.backup_health(Selection()), await backend.backups(Selection(), 10)
+    backend, only = LocalBackend(settings, SqliteDatabase(root.with_name("orders.db")), Mock()), Selection()
+    return await backend.backup_health(only), await backend.backups(only, 10), await backend.overview(only)
+
+
+def backups_check(overview):
+    return next(check["healthy"] for check in health.database_health(overview)["checks"] if check["name"] == "backups")
 
 
 async def operate(store, made):
@@ -141,7 +146,9 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     made = fill(store, root, case)
     listing_code, listing = run("backups", "--store", str(root))
     _, verified = run("verify", "--store", str(root), "--recovery")
-    served_health, served = asyncio.run(serve(root))
+    execute(tmp_path / "orders.db", "CREATE TABLE t (id)")
+    _, maintained = run("maintain", "--url", f"file:{tmp_path}/orders.db", "--store", str(root), "--task", "health")
+    served_health, served, served_overview = asyncio.run(serve(root))
     cluster, resources = asyncio.run(operate(store, made))
     gauges = METRICS.clusters["prod", "orders"]
 
@@ -158,6 +165,11 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     healthy = {
         "doctor --store": run("doctor", "backups", "--store", str(root))[0] == 0,
         "serve": served_health["healthy"],
+        "serve /health": backups_check(served_overview),
+        "serve dashboard": served_overview["summary"]["backupsHealthy"],
+        "maintain": all(f["severity"] != "critical" for task in maintained["tasks"] for f in task["findings"]),
+        "REST /health": backups_check(clusters.overview(cluster)),
+        "dashboard": clusters.summary(cluster)["backupsHealthy"],
         "status NAME": "NOT OK" not in render_status(cluster, now),
         "doctor NAME": all(c.result != "fail" for c in check_backups(backup_facts(cluster, resources, now))),
         "REST": responses.health(cluster, [], now)["healthy"],
