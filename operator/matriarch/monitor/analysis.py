@@ -15,10 +15,10 @@ import sys
 import time
 from typing import Any, cast, get_args
 
+from matriarch.common.cache import Cached
 from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.insights.history import HistoryStore
-from matriarch.monitor.cache import Cached
 from matriarch.monitor.engine import open_engine
 from matriarch.monitor.settings import Settings
 from matriarch.reports.activity import QUERY_RANGES

@@ -12,12 +12,12 @@ import math
 import time
 from typing import Any
 
+from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError
 from matriarch.common.exposition import Metrics
 from matriarch.insights.forecast import may_fill_soon, short_history_note
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.analysis import Analyses, read_outcome
-from matriarch.monitor.cache import Cached
 
 MAX_AGE = 300.0  # seconds
 

@@ -7,13 +7,13 @@ import hmac
 from http import HTTPStatus
 from pathlib import Path
 
+from matriarch.common.cache import Cached
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.exposition import CONTENT_TYPE
 from matriarch.insights.history import RETENTION_SECONDS, HistoryStore
 from matriarch.insights.postgresql.long_statements import long_statements
 from matriarch.monitor.analysis import TOPICS, Analyses
-from matriarch.monitor.cache import Cached
 from matriarch.monitor.engine import Engine
 from matriarch.monitor.forecasts import LatestForecasts
 from matriarch.monitor.http import Request, Response, error_response, json_response

@@ -18,7 +18,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import chain_of
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck, shows_bad_backup
-from matriarch.repository import catalog, names
+from matriarch.repository import catalog, lineage, names
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.manifest import Manifest
@@ -47,7 +47,7 @@ def read_failures(store: Store, known: Catalog) -> dict[str, FailedCheck]:
     """Return the deepest failed check by backup ID. An incremental backup inherits those of its chain."""
     keys = {entry.key for entry in store.list(catalog.CHECKS)}
     own = {m.body.id: read_failure(store, m) for m in known.manifests if catalog.check_key(m) in keys}
-    parents = {m.body.id: _parent(m) for m in known.manifests}
+    parents = lineage.parents(known)
     found: dict[str, FailedCheck] = {}
     for backup in parents if any(own.values()) else ():
         chain = chain_of(backup, parents)
@@ -55,11 +55,6 @@ def read_failures(store: Store, known: Catalog) -> dict[str, FailedCheck]:
             if backup not in found or not found[backup].depth.includes(failure.depth):
                 found[backup] = failure
     return found
-
-
-def _parent(manifest: Manifest) -> str | None:
-    physical = manifest.body.physical
-    return physical.lineage.parent if physical is not None and physical.lineage is not None else None
 
 
 def check_before_restore(store: Store, manifest: Manifest, *, is_latest: bool) -> None:

@@ -6,11 +6,15 @@ These functions use plain dictionaries, so the CLI and the REST API do not need 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.jobs import Phase
+from matriarch.decide.restore.backup_resource_choice import PhysicalBackup
+from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import names
 
 Record = Mapping[str, Any]
@@ -20,6 +24,19 @@ def status(record: Record) -> Mapping[str, Any]:
     """Return the status, which is empty until the operator writes it."""
     found: Mapping[str, Any] = record.get("status") or {}
     return found
+
+
+def physical_backup(backup: Record, cluster_status: Record) -> PhysicalBackup:
+    """Describe a finished Backup as a starting point for point-in-time recovery."""
+    state = status(backup)
+    store = (state.get("store") or {}).get("name") or backup["spec"].get("store")
+    return PhysicalBackup(
+        name=backup["metadata"]["name"],
+        finished=datetime.fromisoformat(state["finishedAt"]),
+        lsn=parse_lsn(state.get("lsn") or "0/0"),
+        beside_archive=store == archive_store(cluster_status),
+        current_data=state.get("systemIdentifier") == cluster_status.get("systemIdentifier"),
+    )
 
 
 def find_backup(wanted: str, backups: Iterable[Record]) -> Record:

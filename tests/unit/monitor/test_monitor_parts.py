@@ -6,8 +6,8 @@ from decimal import Decimal
 
 import pytest
 
+from matriarch.common.cache import Cached
 from matriarch.common.exposition import Metrics
-from matriarch.monitor.cache import Cached
 from matriarch.monitor.postgresql.custom_queries import rows_to_metrics
 from matriarch.monitor.postgresql.statements import QueryLatency, Totals
 from matriarch.postgres.monitoring import CustomQuery

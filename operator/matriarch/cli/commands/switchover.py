@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 from matriarch.cli.kubernetes import cluster
 from matriarch.cli.kubernetes.kubeconfig import kubectl
@@ -14,6 +13,7 @@ from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import with_current_status
 from matriarch.resources.names import SWITCHOVER, TAKEOVER
+from matriarch.web.kubernetes.clusters import instances_in
 
 POLL_SECONDS = 0.5  # seconds
 _HANDLED = {SWITCHOVER: "switchover", TAKEOVER: "forcedTakeover"}
@@ -90,7 +90,7 @@ def check_target(obj: Object, target: str) -> None:
     if obj["status"].get("primary") == target:
         raise Refused(f"{target} is already the primary.", reason="AlreadyPrimary")
     for part in NEVER_PRIMARY:
-        if target in _instances_in(obj, part):
+        if target in instances_in(obj, part):
             raise Refused(
                 f"{target} cannot become the primary, because it is listed in spec.replication.{part}.",
                 reason="NeverPrimary",
@@ -107,19 +107,12 @@ def best_replica(obj: Object) -> str:
         i
         for i in status.get("instanceStatuses") or ()
         if i.get("role") == "replica" and i.get("ready") and (i.get("voter") or follows)
-        if i["name"] != leader and not any(i["name"] in _instances_in(obj, part) for part in NEVER_PRIMARY)
+        if i["name"] != leader and not any(i["name"] in instances_in(obj, part) for part in NEVER_PRIMARY)
     ]
     if not replicas:
         raise Refused("No replica is ready to become the primary; see `matriarch status`.", reason="NoReplica")
-    wanted = {p["instance"]: p["priority"] for p in _replication(obj).get("priorities") or ()}
+    priorities = (obj["spec"].get("replication") or {}).get("priorities") or ()
+    wanted = {p["instance"]: p["priority"] for p in priorities}
     lag = {i["name"]: i.get("lagBytes") or 0 for i in replicas}
     best = min(lag, key=lambda name: (lag[name] > REPLAYED_ALIKE, -wanted.get(name, DEFAULT_PRIORITY), lag[name], name))
     return str(best)
-
-
-def _replication(obj: Object) -> Any:
-    return obj.get("spec", {}).get("replication") or {}
-
-
-def _instances_in(obj: Object, part: str) -> set[str]:
-    return {each["instance"] for each in _replication(obj).get(part) or ()}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import sys
 import threading
@@ -16,13 +15,10 @@ from matriarch.cli.dashboard.backend import kubeconfig_backend
 from matriarch.cli.dashboard.key import LAUNCH_PATH, RunKey
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.serve.guard import only_local_callers
-from matriarch.cli.serve.listen import listen_on_loopback
+from matriarch.cli.serve.loopback import only_local_callers, serving
 from matriarch.cli.terminal import note, printable, show
 from matriarch.web.api import application
 from matriarch.web.backend import Backend
-
-SHUTDOWN_SECONDS = 2.0
 
 
 def run(name: str | None, namespace: str | None, *, port: int, open_browser: bool) -> None:
@@ -41,21 +37,16 @@ def run(name: str | None, namespace: str | None, *, port: int, open_browser: boo
 
         app = application(backend_for, only_local_callers)
         app.router.add_get(LAUNCH_PATH, key.launch, allow_head=False)
-        runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_SECONDS)
-        await runner.setup()
-        try:
-            with contextlib.suppress(asyncio.CancelledError):  # the normal way to stop
-                origin = f"http://127.0.0.1:{await listen_on_loopback(runner, port)}"
-                show(origin + key.link)
-                sys.stdout.flush()
-                note(printable(f"This link acts as {user} in Kubernetes until you press Ctrl-C. Do not share it."))
-                if open_browser and _has_desktop():
-                    # With BROWSER set, the call lasts as long as the browser runs.
-                    link = origin + key.new_launch_link()
-                    threading.Thread(target=webbrowser.open, args=(link,), name="browser", daemon=True).start()
-                await asyncio.Event().wait()
-        finally:
-            await runner.cleanup()
+        async with serving(app, port) as bound:
+            origin = f"http://127.0.0.1:{bound}"
+            show(origin + key.link)
+            sys.stdout.flush()
+            note(printable(f"This link acts as {user} in Kubernetes until you press Ctrl-C. Do not share it."))
+            if open_browser and _has_desktop():
+                # With BROWSER set, the call lasts as long as the browser runs.
+                link = origin + key.new_launch_link()
+                threading.Thread(target=webbrowser.open, args=(link,), name="browser", daemon=True).start()
+            await asyncio.Event().wait()
 
     call(work, namespace, interrupted="the dashboard was not started")
 

@@ -6,20 +6,17 @@ The command logs in as the controller does, with a short-lived certificate that 
 from __future__ import annotations
 
 import contextlib
-import ssl
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
 from functools import partial
 
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.connect import require_server
 from matriarch.cli.kubernetes.monitor import read_metrics
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.kubernetes.superuser import superuser_credentials
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable
-from matriarch.common import pki
-from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.common.handshake import load_pair
+from matriarch.common.errors import MatriarchError
 from matriarch.decide.security.admission import BINDING_LABELS, secret_policy_findings
 from matriarch.decide.security.pooler import pods_without_reset
 from matriarch.decide.security.rules import audit_objects
@@ -27,11 +24,7 @@ from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.security_facts import gather_security_facts
 from matriarch.reports.audit import Audit
-from matriarch.resources import names
 from matriarch.sql.sessions import Connection, open_session
-
-_SUPERUSER = "postgres"
-_CERTIFICATE_LIFE = timedelta(hours=1)
 
 
 def audit_cluster(name: str, namespace: str | None) -> Audit:
@@ -81,28 +74,14 @@ async def _audit_server(kube: PodClient, cluster: Object, *, shared_state: bool)
     status = cluster.get("status", {})
     is_replica_cluster = not status.get("primary") and bool((status.get("replica") or {}).get("designatedPrimary"))
     require_server(cluster, replica=is_replica_cluster)
-    tls = await _superuser_tls(kube, namespace, name)
-    password = pki.text(await kube.get("Secret", namespace, names.superuser_secret(name)), "password").strip()
+    password, tls = await superuser_credentials(kube, namespace, name)
     async with (
         Tunnel(kube, namespace, name, replica=is_replica_cluster).listen(0) as port,
         contextlib.AsyncExitStack() as sessions,
     ):
-        login = partial(open_session, f"cluster {name}", HOST, user=_SUPERUSER, password=password, tls=tls, port=port)
+        login = partial(open_session, f"cluster {name}", HOST, user="postgres", password=password, tls=tls, port=port)
 
         async def connect(database: str) -> Connection:
             return await sessions.enter_async_context(login(database))
 
         return await audit_postgresql(await connect("postgres"), connect, shared_state=shared_state)
-
-
-async def _superuser_tls(kube: PodClient, namespace: str, name: str) -> ssl.SSLContext:
-    authority = await kube.get("Secret", namespace, names.authority(name))
-    bundle = pki.text(await kube.get("Secret", namespace, names.backup_tls(name)), "ca.crt")  # has the CA of `spec.tls`
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
-    if not bundle or not pki.key_matches(signer):
-        raise Unavailable(f"{name} has no valid certificates yet. See `matriarch status {name}`.")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False  # The certificate has only in-cluster names.
-    context.load_verify_locations(cadata=bundle)
-    load_pair(context, pki.issue(signer, _SUPERUSER, (), datetime.now(UTC), _CERTIFICATE_LIFE, server=False))
-    return context

@@ -9,13 +9,12 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.kubernetes.kubeconfig import connect, kubectl
-from matriarch.cli.kubernetes.lag_age import lag_age
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, show, show_json, show_result, table
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
@@ -35,6 +34,7 @@ from matriarch.resources.names import RESTART
 T = TypeVar("T")
 API = "matriarch.dev/v1alpha1"
 POLL_SECONDS = 2.0  # seconds
+_CURRENT_LAG = timedelta(minutes=1)
 
 
 def call(
@@ -165,10 +165,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
 
 
 def status(name: str, namespace: str | None, *, as_json: bool) -> None:
-    async def work(kube: Kube, here: str) -> Object:
-        return await get_current_cluster(kube, here, name)
-
-    obj = call(work, namespace)
+    obj = call(lambda kube, here: get_current_cluster(kube, here, name), namespace)
     if as_json:
         show_json(obj)
     else:
@@ -225,6 +222,17 @@ def render_status(obj: Object, now: datetime) -> str:
     wrong = [c for c in others if c.get("status") == ("True" if c["type"] in PROBLEM_WHEN_TRUE else "False")]
     lines += [f"warning     {c['type']}: {c.get('message', '')}" for c in wrong]
     return "\n".join(terminal.printable(line).rstrip() for line in lines)
+
+
+def lag_age(status: Object, now: datetime) -> str:
+    """Return the text to put after a lag, which is empty if the lag is current.
+
+    The status of an idle cluster, or one of a large fleet, is not updated for minutes.
+    """
+    reported = status.get("reportedAt")
+    return (
+        f" (as of {ago(reported, now)})" if reported and now - datetime.fromisoformat(reported) > _CURRENT_LAG else ""
+    )
 
 
 def _ready_label(entry: Object, *, stale: bool) -> str:

@@ -13,8 +13,7 @@ from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, ch
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import Node, ReplicationFacts, check_replication
 from matriarch.cli.doctor.restores import check_restores
-from matriarch.cli.kubernetes.cluster import call, condition, get_current_cluster, is_true
-from matriarch.cli.kubernetes.lag_age import lag_age
+from matriarch.cli.kubernetes.cluster import call, condition, get_current_cluster, is_true, lag_age
 from matriarch.cli.kubernetes.monitor import Monitor
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-
 from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.terminal import note
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import can_attempt_restore
-from matriarch.decide.backup.recoverable import archive_store
-from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
+from matriarch.decide.restore.backup_resource_choice import choose_for_target
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Kube, Object
-from matriarch.postgres.lsn import parse_lsn
-from matriarch.repository.records import Record, status
+from matriarch.repository.records import Record, physical_backup, status
 
 _IN_THE_STORE = (
     "The store may have physical backups whose Backup resources are gone: a Restore with source.store finds them "
@@ -39,19 +35,10 @@ def latest_for_target(cluster: str, namespace: str | None, target: Target, *, in
 
 
 def _choose(cluster: str, backups: list[Object], cluster_status: Record, target: Target) -> str:
-    archive = archive_store(cluster_status)
     physical = [
-        PhysicalBackup(
-            name=backup["metadata"]["name"],
-            finished=datetime.fromisoformat(state["finishedAt"]),
-            lsn=parse_lsn(state.get("lsn") or "0/0"),
-            beside_archive=(state.get("store") or {}).get("name") == archive,
-            current_data=state.get("systemIdentifier") == cluster_status.get("systemIdentifier"),
-        )
+        physical_backup(backup, cluster_status)
         for backup in backups
-        if (backup["spec"].get("method") == "physical" or "members" in status(backup))
-        and can_attempt_restore(backup)
-        and (state := status(backup))
+        if (backup["spec"].get("method") == "physical" or "members" in status(backup)) and can_attempt_restore(backup)
     ]
     if not physical:
         raise Refused(

@@ -10,11 +10,11 @@ from datetime import UTC, datetime
 from matriarch.cli.commands.switchover import NEVER_PRIMARY
 from matriarch.cli.kubernetes.cluster import condition, is_true
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.recover.sessions import superuser_session
+from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.terminal import note, printable
 from matriarch.common import pki
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.recover.diagnosis import (
     Backup,
@@ -29,6 +29,7 @@ from matriarch.decide.recover.diagnosis import (
 from matriarch.decide.replica_cluster.token import authorities
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.current_status import with_current_status
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.lsn import parse_lsn
@@ -70,7 +71,9 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
         if request.scenario is Scenario.CORRUPTION and not cluster.sqlite:
             instances = await asyncio.gather(*(_with_checksum_failures(kube, namespace, each) for each in instances))
         cluster = replace(cluster, instances=tuple(instances))
-    backups = [_read_backup(each) for each in await backups_of(kube, namespace, request.cluster) if _is_good(each)]
+    backups = [
+        _read_backup(each) for each in await backups_of(kube, namespace, request.cluster) if is_good_backup(each)
+    ]
     return Diagnosis(
         now=now,
         cluster=cluster,
@@ -103,10 +106,6 @@ async def diagnose_peer(other: Kube, address: SiteAddress, kube: Kube, namespace
 async def _routed_services(kube: Kube, namespace: str) -> frozenset[str]:
     services = await kube.list("Service", namespace)
     return frozenset(each["metadata"]["name"] for each in services if each["spec"].get("type") != "ExternalName")
-
-
-async def backups_of(kube: Kube, namespace: str, cluster: str) -> list[Object]:
-    return [each for each in await kube.list("Backup", namespace) if each["spec"]["cluster"] == cluster]
 
 
 def client_access(cluster: Object) -> Object:
@@ -199,10 +198,6 @@ async def _with_checksum_failures(kube: PodClient, namespace: str, instance: Ins
         note(printable(f"cannot query {instance.name}: {str(error) or 'no response'}"))
         return instance
     return replace(instance, checksum_failures=failures)
-
-
-def _is_good(backup: Object) -> bool:
-    return is_true(backup, "Complete") and backup_defect(backup) is None
 
 
 def _read_backup(backup: Object) -> Backup:

@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.cli.kubernetes.cluster import get_cluster, is_true
+from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, done
-from matriarch.cli.recover.diagnose import backups_of
-from matriarch.cli.recover.sessions import superuser_session
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Step
+from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import Forbidden, NotFound
 from matriarch.resources import names
 

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 
 from matriarch.cli.commands.switchover import best_replica, request_promotion
 from matriarch.cli.kubernetes.cluster import get_cluster, is_true
+from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, StepFailed, done
-from matriarch.cli.recover.sessions import superuser_session
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha import lease_codec

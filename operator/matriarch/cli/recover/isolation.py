@@ -10,9 +10,9 @@ import json
 from urllib.parse import urlsplit
 
 from matriarch.cli.kubernetes.cluster import get_cluster, is_true
+from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import MANAGER, POLL_SECONDS, Context, done
 from matriarch.cli.recover.diagnose import BEFORE_ISOLATION, REJECT_CLIENTS, client_access
-from matriarch.cli.recover.sessions import superuser_session
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Step

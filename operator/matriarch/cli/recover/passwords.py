@@ -11,9 +11,9 @@ import secrets
 from collections.abc import Collection, Mapping
 
 from matriarch.cli.kubernetes.cluster import API, get_cluster
+from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import MANAGER, Context, done
 from matriarch.cli.recover.isolation import end_client_sessions
-from matriarch.cli.recover.sessions import superuser_session
 from matriarch.common import pki
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.outcome import StepResult

@@ -13,12 +13,12 @@ from typing import TypeVar, get_args
 from matriarch import __version__
 from matriarch.cli.serve import responses
 from matriarch.cli.serve.backups import SCHEDULE, Backups, StoreContents
-from matriarch.cli.serve.cache import SharedRead
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
+from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.insights.source import Source
 from matriarch.migrations.database import open_database
@@ -51,7 +51,7 @@ class LocalBackend:
         self._probe = self._share(database.probe, STATE_MAX_AGE)
         self._migrations = self._share(self._read_migrations, STATE_MAX_AGE)
         self._report = self._share(source.report, ANALYSIS_MAX_AGE)
-        self._forecasts = SharedRead(source.forecast, FORECAST_MAX_AGE)
+        self._forecasts = Cached(source.forecast, FORECAST_MAX_AGE, idle_factor=0)
         self._activity = self._share(source.activity, STATE_MAX_AGE)
         self._queries = {
             name: self._share(partial(source.queries, seconds), ANALYSIS_MAX_AGE)
@@ -83,7 +83,7 @@ class LocalBackend:
 
     async def overview(self, selection: Selection) -> models.Overview:
         self._check(selection)
-        backups = self._health(await self.repository.contents.get(STORE_PATIENCE))
+        backups = self._health(await self._recent_contents())
         try:
             return overview(self.name, self._database, await self._probe.get(), backups)
         except MatriarchError as error:
@@ -138,7 +138,7 @@ class LocalBackend:
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         self._check(Selection(namespace))
         if (operation := self._operations.find("Backup", name)) is not None:
-            contents = await self.repository.contents.get(STORE_PATIENCE) if operation.completed else StoreContents()
+            contents = await self._recent_contents() if operation.completed else StoreContents()
             problems = (b.problem for b in contents.backups if b.defects and responses.backup_name(b.manifest) == name)
             return {**responses.backup(self.name, operation), "defect": next(problems, None)}
         for stored in (await self._contents()).backups:
@@ -222,8 +222,8 @@ class LocalBackend:
             except MatriarchError as error:
                 raise Unavailable(str(error), reason=getattr(error, "reason", "Unavailable")) from error
 
-    def _share(self, read: Callable[[], Awaitable[T]], max_age: float) -> SharedRead[T]:
-        return SharedRead(lambda: self.read_database(read), max_age)
+    def _share(self, read: Callable[[], Awaitable[T]], max_age: float) -> Cached[T]:
+        return Cached(lambda: self.read_database(read), max_age, idle_factor=0)
 
     def _check(self, selection: Selection) -> None:
         if selection.namespace not in (None, NAMESPACE) or selection.cluster not in (None, self.name):
@@ -239,6 +239,9 @@ class LocalBackend:
     def _health(self, contents: StoreContents) -> models.Health:
         attempts = self._operations.of_kind("Backup")
         return responses.backup_health(self.name, contents, attempts, self._settings.backups, datetime.now(UTC))
+
+    async def _recent_contents(self) -> StoreContents:
+        return await self.repository.contents.latest(STORE_PATIENCE) or await self.repository.contents.get()
 
     async def _contents(self) -> StoreContents:
         contents = await self.repository.contents.get()

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
-from matriarch.cli.serve.cache import SharedRead
 from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
 from matriarch.cli.standalone.transfer import Transfer
+from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import size
@@ -50,7 +50,7 @@ class StoreContents:
 
 class Backups:
     def __init__(self, settings: Settings, database: Database) -> None:
-        self.contents = SharedRead(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE)
+        self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
         self.operations = Operations(self.contents.invalidate)
         self._settings = settings
         self._database = database

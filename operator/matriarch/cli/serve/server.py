@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-
-from aiohttp import web
+from datetime import UTC, datetime
 
 from matriarch.cli import terminal
 from matriarch.cli.serve.backend import LocalBackend
+from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.database import Database
-from matriarch.cli.serve.guard import only_local_callers
-from matriarch.cli.serve.listen import listen_on_loopback
-from matriarch.cli.serve.schedule import run_schedule
-from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.serve.loopback import only_local_callers, serving
+from matriarch.cli.serve.operations import Operation
+from matriarch.cli.serve.responses import is_overdue
+from matriarch.cli.serve.settings import NO_KEY, BackupPolicy, Settings
 from matriarch.cli.standalone.insights import history_path, open_source
 from matriarch.cli.terminal import note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -23,7 +22,7 @@ from matriarch.insights.source import Source
 from matriarch.web.api import application
 
 SAMPLE_SECONDS = 10.0
-SHUTDOWN_SECONDS = 2.0
+POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
 
 log = logging.getLogger(__name__)
 
@@ -37,18 +36,13 @@ async def _serve(settings: Settings, port: int) -> None:
     database = _open_database(settings.url)
     source = open_source(settings.url, history_path(settings.url))
     backend = LocalBackend(settings, database, source)
-    app = application(lambda _: backend, only_local_callers)
-    runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_SECONDS)
-    await runner.setup()
     try:
-        port = await listen_on_loopback(runner, port)
-        _announce(settings, database, backend.repository.store.address, port)
-        with contextlib.suppress(asyncio.CancelledError):  # the normal way to stop
+        async with serving(application(lambda _: backend, only_local_callers), port) as bound:
+            _announce(settings, database, backend.repository.store.address, bound)
             await asyncio.gather(
                 _sample_forever(backend, source), run_schedule(backend.repository, settings.backups, backend.name)
             )
     finally:
-        await runner.cleanup()
         await backend.repository.close()
 
 
@@ -90,3 +84,20 @@ async def _sample_forever(backend: LocalBackend, source: Source) -> None:
         except Exception:  # a bug in the statistics must not stop the backups
             log.exception("sampling the database's statistics failed")
         await asyncio.sleep(SAMPLE_SECONDS)
+
+
+async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
+    """Take the backups of BACKUP_SCHEDULE until cancelled.
+
+    An empty store gets a backup at once, and so does one that has missed any runs.
+    """
+    if policy.cron is None or policy.lacks_key:
+        return
+    now = datetime.now(UTC)
+    due = now if is_overdue(await backups.contents.get(), policy, now) else policy.next_run(now)
+    while due is not None:
+        now = datetime.now(UTC)
+        if now >= due and backups.operations.running is None:
+            backups.start_backup(Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}"), {}, scheduled=True)
+            due = policy.next_run(now)
+        await asyncio.sleep(POLL_SECONDS)

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 import asyncpg
 
+from matriarch.common.cache import Cached
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.exposition import Metrics
-from matriarch.monitor.cache import Cached
 from matriarch.monitor.postgresql import collectors
 from matriarch.monitor.postgresql.connections import DATABASE_ERRORS, STATISTICS_DATABASE, Connection, session
 from matriarch.monitor.postgresql.custom_queries import run_custom_query

@@ -14,10 +14,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.crypto import sealed_box
 from matriarch.repository.crypto.keys import PASSPHRASE, Kek, LocalKey, PassphraseKey, PrivateKey, PublicKey, has_slot
@@ -28,7 +27,6 @@ NEWEST = 20  # number of manifests listed
 MIN_PASSPHRASE_LENGTH = 12  # minimum passphrase length
 _SCRYPT = "SCRYPT-A256GCM"
 _N, _R, _P = 1 << 17, 8, 1  # each guess costs 128 MiB and about half a second
-_MAX_SCRYPT_PARAMS = (1 << 20, 32, 16)  # upper limits for n, r and p, so that a bad bundle cannot tie up the machine
 
 INSTRUCTIONS = """\
 MATRIARCH RECOVERY BUNDLE
@@ -121,53 +119,6 @@ def with_passphrase(key_id: str, secret: bytes, passphrase: str) -> dict[str, An
 
 def for_public_key(key_id: str, secret: bytes, recipient: PublicKey) -> dict[str, Any]:
     return dict(sealed_box.seal(recipient.public, secret, sealed_box.BUNDLE, key_id))
-
-
-def open_bundle(text: bytes, *, passphrase: str | None = None, private: PrivateKey | None = None) -> Kek:
-    """Decrypt the key in a bundle. Raises Refused (KeyMissing, WrongKey) and Corrupt (ManifestCorrupt)."""
-    try:
-        held = json.loads(text)
-        if held["format"] != FORMAT:
-            raise Refused("The file is not a version 1 recovery bundle.", reason=Reason.VERSION_UNSUPPORTED)
-        key_id, algorithm, sealed = held["key"]["id"], held["key"]["alg"], held["key"]["sealed"]
-        if sealed is None:
-            raise Refused(
-                f"The bundle contains no key: {key_id} is a write-only public key.", reason=Reason.KEY_MISSING
-            )
-        secret = _unseal(key_id, sealed, passphrase, private)
-        if algorithm == PASSPHRASE:
-            return PassphraseKey(secret.decode().rstrip("\n"))
-        key: Kek = PrivateKey(secret) if algorithm == PrivateKey.algorithm else LocalKey(secret)
-        if key.id != key_id:
-            raise ValueError(key_id)
-    except (ValueError, KeyError, TypeError, RecursionError):
-        raise Corrupt("The recovery bundle is damaged.", reason=Reason.MANIFEST_CORRUPT) from None
-    return key
-
-
-def _unseal(key_id: str, sealed: Mapping[str, Any], passphrase: str | None, private: PrivateKey | None) -> bytes:
-    try:
-        if sealed["alg"] == sealed_box.ALGORITHM:
-            if private is None:
-                raise Refused(
-                    f"The bundle is encrypted for key {sealed['kek']}; provide its private key.",
-                    reason=Reason.KEY_MISSING,
-                )
-            return sealed_box.unseal(private.secret, sealed, sealed_box.BUNDLE, key_id)
-        n, r, p = int(sealed["n"]), int(sealed["r"]), int(sealed["p"])
-        if sealed["alg"] != _SCRYPT or any(
-            not 0 < v <= most for v, most in zip((n, r, p), _MAX_SCRYPT_PARAMS, strict=True)
-        ):
-            raise ValueError(sealed["alg"])
-        if passphrase is None:
-            raise Refused(
-                "The bundle is encrypted with a passphrase; provide the passphrase.", reason=Reason.KEY_MISSING
-            )
-        wrapping = _scrypt(passphrase, bytes.fromhex(sealed["salt"]), n, r, p)
-        nonce, wrapped = bytes.fromhex(sealed["nonce"]), bytes.fromhex(sealed["wrapped"])
-        return AESGCM(wrapping).decrypt(nonce, wrapped, _aad(key_id, n, r, p))
-    except InvalidTag:
-        raise Refused("Cannot decrypt the bundle: wrong passphrase or private key.", reason=Reason.WRONG_KEY) from None
 
 
 def _scrypt(passphrase: str, salt: bytes, n: int, r: int, p: int) -> bytes:

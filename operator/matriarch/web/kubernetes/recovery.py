@@ -14,11 +14,11 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.backup.outcome import is_good_backup
-from matriarch.decide.backup.recoverable import archive_store, recovery_windows
-from matriarch.decide.restore.backup_resource_choice import PhysicalBackup, choose_for_target
+from matriarch.decide.backup.recoverable import recovery_windows
+from matriarch.decide.restore.backup_resource_choice import choose_for_target
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Object
-from matriarch.postgres.lsn import parse_lsn
+from matriarch.repository.records import physical_backup
 from matriarch.repository.records import status as status_of
 from matriarch.web import models, responses
 
@@ -48,17 +48,7 @@ def recovery(
 def latest_for_target(cluster: Object | None, backups: Sequence[Object], requested: Object) -> str:
     """Return the Backup that `latest` means with a recovery target. Raises Refused if all ended after the target."""
     status = status_of(cluster or {})
-    physical = [
-        PhysicalBackup(
-            name=backup["metadata"]["name"],
-            finished=datetime.fromisoformat(status_of(backup)["finishedAt"]),
-            lsn=parse_lsn(status_of(backup).get("lsn") or "0/0"),
-            beside_archive=responses.backup(backup)["store"] == archive_store(status),
-            current_data=status_of(backup).get("systemIdentifier") == status.get("systemIdentifier"),
-        )
-        for backup in backups
-        if _is_physical(backup) and _is_good(backup)
-    ]
+    physical = [physical_backup(backup, status) for backup in backups if _is_physical(backup) and _is_good(backup)]
     target = _parse_target(requested)
     if not physical or target is None:
         return "latest"  # SQLite, or a mistake that the API server or the Restore explains

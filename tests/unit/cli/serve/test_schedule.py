@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.cli.serve import schedule
+from matriarch.cli.serve import server
 from matriarch.cli.serve.backups import StoreContents
-from matriarch.cli.serve.cache import SharedRead
 from matriarch.cli.serve.settings import backup_policy
+from matriarch.common.cache import Cached
 
 START = datetime(2026, 3, 1, 1, 59, tzinfo=UTC)
 
@@ -36,13 +36,13 @@ async def test_a_run_starts_when_it_is_due_and_no_other_operation_runs(monkeypat
         return StoreContents()
 
     backups: Any = SimpleNamespace(
-        contents=SharedRead(read_store, 1.0),
+        contents=Cached(read_store, 1.0),
         operations=SimpleNamespace(running=None),
         start_backup=lambda *_, scheduled: started.append(now),
     )
-    monkeypatch.setattr(schedule, "POLL_SECONDS", 0)
-    monkeypatch.setattr(schedule, "datetime", SimpleNamespace(now=lambda _: now))
-    task = asyncio.create_task(schedule.run_schedule(backups, backup_policy({}, [], unencrypted=True), "dev"))
+    monkeypatch.setattr(server, "POLL_SECONDS", 0)
+    monkeypatch.setattr(server, "datetime", SimpleNamespace(now=lambda _: now))
+    task = asyncio.create_task(server.run_schedule(backups, backup_policy({}, [], unencrypted=True), "dev"))
     for minutes, running in ((0, None), (1, "restore"), (2, None), (3, None), (5000, None), (5001, None)):
         now, backups.operations.running = START + timedelta(minutes=minutes), running
         for _ in range(20):

@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import app
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Refused
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto import bundle
 from matriarch.repository.crypto.keys import Kek, LocalKey, PrivateKey
@@ -73,10 +73,6 @@ def test_a_bundle_and_the_store_are_enough(
         assert secret not in file.read_text()
     held = json.loads(file.read_text())
     assert [m["sha256"] for m in held["newest"]] == [m.sha256 for m in catalog.read_catalog(store).manifests]
-    if sealed == "public key":
-        assert bundle.open_bundle(file.read_bytes(), private=OFFLINE) == key
-    else:
-        assert bundle.open_bundle(file.read_bytes(), passphrase=PHRASE) == key
     # As its instructions say: the reader comes out of the bundle itself.
     (tmp_path / "reader.py").write_text(held["decryptor"])
     private = ["--private", tmp_path / "offline"] if sealed == "public key" else []
@@ -87,9 +83,6 @@ def test_a_bundle_and_the_store_are_enough(
 
 def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, KEY.secret.hex())
-    with pytest.raises(Refused) as error:
-        bundle.open_bundle(file.read_bytes(), passphrase="wrong" * 3)
-    assert error.value.reason == "WrongKey"
     refused = alone(SCRIPT, "list", file, tmp_path / "store", phrase="wrong" * 3)
     assert (refused.returncode, "wrong passphrase" in refused.stderr) == (1, True)
     held = json.loads(file.read_text())
@@ -99,9 +92,8 @@ def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: LocalD
         ("alg", "X25519"),
         ("sealed", {**held["key"]["sealed"], "n": 1 << 30}),
     ):
-        damaged = json.dumps({**held, "key": {**held["key"], where: value}}).encode()
-        with pytest.raises((Corrupt, Refused)):
-            bundle.open_bundle(damaged, passphrase=PHRASE)
+        file.write_text(json.dumps({**held, "key": {**held["key"], where: value}}))
+        assert alone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1, where
     with pytest.raises(Refused, match="shorter"):
         bundle.with_passphrase(KEY.id, KEY.secret, "short")
 
@@ -124,8 +116,7 @@ def test_a_store_that_was_set_back_shows(tmp_path: Path, store: LocalDirectory) 
 def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalDirectory) -> None:
     file = made(tmp_path, OFFLINE.public.text)
     assert json.loads(file.read_text())["key"] == {"id": OFFLINE.id, "alg": "X25519", "sealed": None}
-    with pytest.raises(Refused, match="contains no key"):
-        bundle.open_bundle(file.read_bytes(), passphrase=PHRASE)
+    assert alone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1
 
 
 def test_a_pair_is_made_once_and_never_written_over(tmp_path: Path) -> None:

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-_IDLE_FACTOR = 4  # work that is slow is repeated less often
 _LONGEST_AGE = 300.0  # seconds
 
 
 class Cached(Generic[T]):
     """Runs `compute` on demand, never twice at once, and keeps its result for at least `max_age` seconds."""
 
-    def __init__(self, compute: Callable[[], Awaitable[T]], max_age: float) -> None:
+    def __init__(self, compute: Callable[[], Awaitable[T]], max_age: float, *, idle_factor: float = 4) -> None:
+        """Slow work is repeated less often: its result is also kept for `idle_factor` times its duration."""
         self._compute = compute
         self._max_age = max_age
+        self._idle_factor = idle_factor
         self._task: asyncio.Task[T] | None = None
         self._expires = 0.0
         self._latest: T | None = None
@@ -32,16 +35,20 @@ class Cached(Generic[T]):
         done, _ = await asyncio.wait([self._current_task()], timeout=wait)
         return done.pop().result() if done else self._latest
 
+    def invalidate(self) -> None:
+        """Start again at the next request, without waiting for work that began earlier."""
+        self._task = None
+
     def _current_task(self) -> asyncio.Task[T]:
-        if self._task is None or (self._task.done() and time.monotonic() >= self._expires):
-            self._task = asyncio.create_task(self._refresh())
+        if self._task is None or time.monotonic() >= self._expires:
+            self._task, self._expires = asyncio.ensure_future(self._compute()), math.inf
+            self._task.add_done_callback(partial(self._on_done, time.monotonic()))
         return self._task
 
-    async def _refresh(self) -> T:
-        started = time.monotonic()
-        try:
-            result = self._latest = await self._compute()
-            return result
-        finally:
+    def _on_done(self, started: float, task: asyncio.Task[T]) -> None:
+        succeeded = not task.cancelled() and task.exception() is None  # retrieved even if no caller waits
+        if task is self._task:
             now = time.monotonic()
-            self._expires = now + max(self._max_age, min(_IDLE_FACTOR * (now - started), _LONGEST_AGE))
+            self._expires = now + max(self._max_age, min(self._idle_factor * (now - started), _LONGEST_AGE))
+            if succeeded:
+                self._latest = task.result()

@@ -31,23 +31,30 @@ class _InstanceTunnel(Tunnel):
         return [self._instance]
 
 
+async def superuser_credentials(kube: PodClient, namespace: str, cluster: str) -> tuple[str, ssl.SSLContext]:
+    """Return the password, and a short-lived certificate from the cluster's CA. Raises Unavailable."""
+    authority = await kube.get("Secret", namespace, names.authority(cluster))
+    job_tls = await kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
+    superuser = await kube.get("Secret", namespace, names.superuser_secret(cluster))  # only with `superuserAccess`
+    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
+    if not pki.key_matches(signer) or not pki.text(job_tls, "ca.crt"):
+        raise Unavailable(
+            f"The Secret {names.authority(cluster)} or {names.backup_tls(cluster)} is missing or invalid."
+        )
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname = False  # the certificate has only in-cluster names
+    tls.load_verify_locations(cadata=pki.text(job_tls, "ca.crt"))
+    load_pair(tls, pki.issue(signer, "postgres", (), datetime.now(UTC), _CERTIFICATE_LIFE, server=False))
+    return pki.text(superuser, "password").strip(), tls
+
+
 @asynccontextmanager
 async def superuser_session(
     kube: PodClient, namespace: str, instance: str, database: str = "postgres"
 ) -> AsyncIterator[Connection]:
     """Raises Unavailable if the instance cannot be reached, or a statement in the block fails."""
     cluster = instance.rpartition("-")[0]
-    authority = await kube.get("Secret", namespace, names.authority(cluster))
-    job_tls = await kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
-    superuser = await kube.get("Secret", namespace, names.superuser_secret(cluster))  # only with `superuserAccess`
-    signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
-    if not signer.key or not pki.text(job_tls, "ca.crt"):
-        raise Unavailable(f"The Secret {names.authority(cluster)} or {names.backup_tls(cluster)} is missing.")
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls.check_hostname = False  # the certificate has only in-cluster names
-    tls.load_verify_locations(cadata=pki.text(job_tls, "ca.crt"))
-    load_pair(tls, pki.issue(signer, "postgres", (), datetime.now(UTC), _CERTIFICATE_LIFE, server=False))
-    password = pki.text(superuser, "password").strip()
+    password, tls = await superuser_credentials(kube, namespace, cluster)
     async with _InstanceTunnel(kube, namespace, cluster, instance).listen(0) as port:
         try:
             async with open_session(instance, HOST, database, "postgres", password, tls, port=port) as session:
