@@ -29,9 +29,9 @@ from matriarch.decide.recover.diagnosis import (
 from matriarch.decide.replica_cluster.token import authorities
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.current_status import with_current_status
 from matriarch.kube.errors import Forbidden
+from matriarch.kube.listing import backups_of
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL

@@ -14,8 +14,8 @@ from matriarch.cli.recover.context import Context, done
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Step
-from matriarch.kube.cluster_backups import backups_of
 from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.kube.listing import backups_of
 from matriarch.resources import names
 
 _PINNED = {"metadata": {"labels": {"matriarch.dev/pinned": "true"}}}
