@@ -119,13 +119,13 @@ CRASH = """
 import os, sys
 from matriarch.cli.main import main
 from matriarch.backup.sqlite import replace
-left, sync = [int(os.environ["SYNCS"])], replace._sync
+left, sync = [int(os.environ["SYNCS"])], replace.fsync
 def crashing(path):
     if not left[0]:
         os._exit(9)
     left[0] -= 1
     sync(path)
-replace._sync = crashing
+replace.fsync = crashing
 main()
 """
 

@@ -165,7 +165,7 @@ KINDS = (
         task="tables",
         payload=TablesTask,
         matches=lambda task: task.shipped is not None,
-        handler="matriarch.backup.sqlite.tables_job:run_tables",
+        handler="matriarch.backup.sqlite.job_handlers:run_tables",
         entry_point="matriarch.backup.job",
         label="tables",
         reports_progress=True,
@@ -177,7 +177,7 @@ KINDS = (
     JobKind(
         task="tables",
         payload=TablesTask,
-        handler="matriarch.backup.sqlite.tables_job:run_tables",
+        handler="matriarch.backup.sqlite.job_handlers:run_tables",
         entry_point="matriarch.backup.job",
         label="tables",
         reports_progress=True,

@@ -98,10 +98,17 @@ class Job:
     async def _work(self) -> Result:
         payload = self.spec.payload
         handler = pkgutil.resolve_name(kind_of(payload, sqlite=self.spec.sqlite_file is not None).handler)
-        self.keys = await asyncio.to_thread(Kek.read_all, Path(self.folder), self.spec.keys)
+        self.keys = await asyncio.to_thread(self.read_keys)
         is_async = inspect.iscoroutinefunction(handler)
         result: Result = await (handler(self, payload) if is_async else asyncio.to_thread(handler, self, payload))
         return result
+
+    def read_keys(self) -> tuple[Kek, ...]:
+        return Kek.read_all(Path(self.folder), self.spec.keys)
+
+    def completed(self, message: str, **details: Any) -> Result:
+        """Return the Result of a successful run. `details` are its further fields."""
+        return Result(ok=True, task=self.spec.task, reason=Reason.COMPLETED, message=message, **details)
 
     def find_cluster(self) -> tuple[Store, str | None]:
         """Return the cluster's part of the store, and its folder if the Restore named only the store's root.

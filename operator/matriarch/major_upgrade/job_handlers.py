@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
-from collections.abc import Iterable
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill import checks, physical
+from matriarch.backup.postgresql.drill import checks
+from matriarch.backup.postgresql.drill.recovered import RecoverySource, restore_files
 from matriarch.backup.postgresql.drill.run import open_backup
 from matriarch.backup.postgresql.drill.server import temporary_server
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.volume import locked
 from matriarch.common.cancellation import in_thread
-from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.major_upgrade import contents
-from matriarch.major_upgrade.pg_upgrade import private_server, upgrade_copy
+from matriarch.major_upgrade.pg_upgrade import upgrade_copy
+from matriarch.major_upgrade.servers import private_server, running
 from matriarch.major_upgrade.volume import require_space, upgrade_volume
 from matriarch.sql.server import Server
 
@@ -25,39 +26,35 @@ from matriarch.sql.server import Server
 async def check(job: Job, task: UpgradeTask) -> Result:
     """Compare the running primary with an empty server of the new version. Changes nothing."""
     assert job.spec.server is not None
-    with tempfile.TemporaryDirectory() as folder:
-        async with private_server(task.target, Path(folder) / "data") as new:
-            await new.create()
-            new.configure({})
-            async with new.running() as server:
-                target = await contents.read_capabilities(server)
+    async with private_server(task.target) as new:
+        await new.create()
+        async with running(new) as server:
+            target = await contents.read_capabilities(server)
     found = await contents.read_contents(Server.from_spec(job.spec.server, job.spec.server.hosts[0]))
     contents.require_upgradable(found, target)
     await asyncio.to_thread(require_space, Path(task.volume))
-    return _completed(f"PostgreSQL {task.target} has every extension, and the volume has enough space.")
+    return job.completed(f"PostgreSQL {task.target} has every extension, and the volume has enough space.")
 
 
 async def rehearse(job: Job, task: UpgradeTask) -> Result:
     """Restore a physical backup, upgrade it, and check the result with pg_amcheck."""
     assert task.copy is not None
-    folder = Path(task.copy.folder)
-    async with temporary_server(folder) as restored, temporary_server(folder) as upgraded:
-        opened = await open_backup(job.store, job.keys, task.copy)
-        await physical.restore_files(restored, job.spec, task.copy, job.store, opened, job.keys, job.tracker, job.stop)
-        await physical.replay(restored, job.spec, None, job.keys, job.stop)
+    source = RecoverySource.of_job(job, task.copy.folder, allow_unencrypted=task.copy.allow_unencrypted)
+    async with temporary_server(source.folder) as restored, temporary_server(source.folder) as upgraded:
+        plan = RecoveryPlan(await open_backup(job.store, job.keys, task.copy), LATEST, None, None)
+        await restore_files(source, plan, restored)
+        await restored.start()
         await in_thread(restored.stop)
         warnings = await upgrade_copy(restored.data, task.source, upgraded.data, task.target)
         await upgraded.start()
         await checks.amcheck(upgraded, task.copy.amcheck, job.stop)
-    return _completed(f"A copy of {task.copy.backup} was upgraded, and pg_amcheck found no fault.", warnings)
+    return job.completed(
+        f"A copy of {task.copy.backup} was upgraded, and pg_amcheck found no fault.", warnings=tuple(warnings)
+    )
 
 
 async def upgrade(job: Job, task: UpgradeTask) -> Result:
     """Put the upgraded data next to the stopped primary's data."""
     async with locked(Path(task.volume)):
         warnings = await upgrade_volume(task, job.spec.cluster.system_identifier)
-    return _completed(f"The data was upgraded to PostgreSQL {task.target}.", warnings)
-
-
-def _completed(message: str, warnings: Iterable[str] = ()) -> Result:
-    return Result(ok=True, task="upgrade", reason=Reason.COMPLETED, message=message, warnings=tuple(warnings))
+    return job.completed(f"The data was upgraded to PostgreSQL {task.target}.", warnings=tuple(warnings))

@@ -6,23 +6,22 @@ ever sees a copy: a restored backup in the rehearsal, or a copy of the stopped p
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import re
 import shutil
-import tempfile
 import textwrap
-from collections.abc import AsyncIterator
 from pathlib import Path
 
+from matriarch.backup.postgresql.drill.programs import ProgramFailedError, run_program
+from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.major_upgrade import attribute_versions, contents
-from matriarch.major_upgrade.servers import PrivateServer, ProgramFailedError, run_program
+from matriarch.major_upgrade.servers import disown, private_server, running, startable_by_pg_upgrade
 from matriarch.postgres.config.preload import AT_START, EXTENSION_LIBRARIES
+from matriarch.postgres.session_settings import as_options
 from matriarch.postgres.sql import quote
-from matriarch.postgres.version import major_version
 from matriarch.sql.reindex.databases import CLIENT_NAME, read_databases
 from matriarch.sql.reindex.indexes import rebuild_affected_indexes
 from matriarch.sql.reindex.stored_results import stored_result_warnings
@@ -31,17 +30,7 @@ from matriarch.sql.server import Server
 log = logging.getLogger(__name__)
 
 _JOBS = 2
-
-
-@contextlib.asynccontextmanager
-async def private_server(version: int, data: Path) -> AsyncIterator[PrivateServer]:
-    """Yield a stopped server, and leave none running afterwards."""
-    with tempfile.TemporaryDirectory(prefix="pg-") as runtime:
-        server = PrivateServer(major_version(version), data, Path(runtime))
-        try:
-            yield server
-        finally:
-            await server.kill()
+_LOCK_LIMITS = {"max_connections": 100, "max_locks_per_transaction": 256}  # Restoring a schema locks many tables.
 
 
 async def upgrade_copy(copy: Path, source: int, result: Path, target: int) -> list[str]:
@@ -49,39 +38,39 @@ async def upgrade_copy(copy: Path, source: int, result: Path, target: int) -> li
     if tablespaces := await in_thread(lambda: [path.name for path in (copy / "pg_tblspc").iterdir()]):
         raise contents.tablespace_error(tablespaces)  # The copy's links lead to the original's files.
     async with private_server(source, copy) as old, private_server(target, result) as new:
-        control = await old.control()
-        old.disown()
-        old.configure(control.critical)
+        control = await old.read_control()
+        disown(copy)
+        for name, least in _LOCK_LIMITS.items():
+            old.overrides[name] = new.overrides[name] = str(max(control.critical[name], least))
         log.info("inspecting the copy")
-        async with old.running() as server:
+        async with running(old) as server:
             closed = await read_databases(server, closed=True)  # pg_upgrade rejects these
             await _allow_connections(server, closed, allowed=True)
             found = await contents.read_contents(server)
-            await new.create(checksums=control.checksums, superuser=found.superuser)
-            new.configure(control.critical)
-            async with new.running(found.superuser) as empty:
+            new.superuser = found.superuser
+            await new.create(checksums=control.checksums)  # pg_upgrade replaces its locale with the old one.
+            async with running(new) as empty:
                 capabilities = await contents.read_capabilities(empty)
             contents.require_upgradable(found, capabilities)
-            old_settings = await _prepare_copy(server, found, capabilities)
+            old.overrides |= await _prepare_copy(server, found, capabilities)
 
         libraries = EXTENSION_LIBRARIES | {name: name for name in AT_START}
         preload = ",".join(library for name, library in libraries.items() if name in found.extensions)
-        old.configure(control.critical, shared_preload_libraries=preload, **old_settings)
-        new.configure(control.critical, shared_preload_libraries=preload)
+        old.overrides["shared_preload_libraries"] = new.overrides["shared_preload_libraries"] = preload
         log.info("running pg_upgrade")
-        warnings = await _run_pg_upgrade(old, new, found.superuser)
+        async with startable_by_pg_upgrade(old), startable_by_pg_upgrade(new):
+            warnings = await _run_pg_upgrade(old, new)
 
-        async with new.running(found.superuser) as server:
+        async with running(new) as server:
             for database in found.extensions.get("pgaudit", ()):
                 await _recreate_pgaudit(server, database)
             await rebuild_affected_indexes(server)
             warnings = await stored_result_warnings(server, await read_databases(server)) + warnings
             log.info("collecting the statistics that pg_upgrade does not carry over")
-            where = ("-h", new.runtime, "-U", found.superuser)
+            where = ("-h", new.sockets, "-U", found.superuser)
             what = ("--all", "--analyze-only", "--missing-stats-only")
-            await run_program(new.program("vacuumdb"), *where, *what, options=new.client_options)
+            await run_program(new.program("vacuumdb"), *where, *what, env=_client_options(new))
             await _allow_connections(server, closed, allowed=False)
-        new.remove_configuration()
     return warnings
 
 
@@ -110,24 +99,29 @@ async def _allow_connections(server: Server, databases: list[str], *, allowed: b
             await session.execute(f"ALTER DATABASE {quote(name)} ALLOW_CONNECTIONS {allowed}")
 
 
-async def _run_pg_upgrade(old: PrivateServer, new: PrivateServer, superuser: str) -> list[str]:
+async def _run_pg_upgrade(old: TemporaryServer, new: TemporaryServer) -> list[str]:
     folder = new.data / "pg_upgrade_output.d"
     try:
         output = await run_program(
             new.program("pg_upgrade"),
-            *("-b", old.version.bin_dir, "-d", old.data, "-B", new.version.bin_dir, "-D", new.data),
-            *("-U", superuser, "--socketdir", new.runtime, "--jobs", _JOBS, "--link", "--no-sync", "--retain"),
-            cwd=new.runtime,
-            options=old.client_options,
+            *("-b", old.bin_dir, "-d", old.data, "-B", new.bin_dir, "-D", new.data),
+            *("-U", new.superuser, "--socketdir", new.sockets, "--jobs", _JOBS, "--link", "--no-sync", "--retain"),
+            cwd=new.folder,
+            env=_client_options(old),
         )
     except ProgramFailedError as error:
         files = _read_reports(folder, ".txt", ".log")
         raise Refused(explain_failure(error.output, files), reason=Reason.UPGRADE_FAILED) from None
-    warnings = extract_warnings(output, _read_reports(folder, ".txt") | _read_reports(new.runtime, ".sql"))
+    warnings = extract_warnings(output, _read_reports(folder, ".txt") | _read_reports(new.folder, ".sql"))
     await in_thread(lambda: shutil.rmtree(folder))  # It has a dump of the roles, with their password hashes.
     for warning in warnings:
         log.warning("%s", warning)
     return [textwrap.shorten(warning, 700, placeholder=" (more in the Job's log)") for warning in warnings]
+
+
+def _client_options(place: TemporaryServer) -> dict[str, str]:
+    """Return the variable that overrides a database's own settings, such as its default role and timeouts."""
+    return {"PGOPTIONS": as_options(place.server.parameters)}
 
 
 def _read_reports(folder: Path, *suffixes: str) -> dict[str, str]:

@@ -16,12 +16,13 @@ import re
 import shutil
 from pathlib import Path
 
+from matriarch.backup.postgresql.drill.programs import ProgramFailedError, run_program
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.upgrade_spec import UpgradeTask
-from matriarch.major_upgrade.pg_upgrade import private_server, upgrade_copy
-from matriarch.major_upgrade.servers import run_program
+from matriarch.major_upgrade.pg_upgrade import upgrade_copy
+from matriarch.major_upgrade.servers import private_server
 from matriarch.postgres.controldata import ControlData
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.restore_marker import MARK, RESTORED
@@ -42,7 +43,7 @@ async def upgrade_volume(task: UpgradeTask, system_identifier: str | None) -> li
     if (finished / MARK).exists():
         return []
     async with private_server(task.source, pgdata) as original:  # never started
-        control = await original.control()
+        control = await original.read_control()
     standby = any((pgdata / name).exists() for name in ("standby.signal", "backup_label"))
     if standby or not control.was_primary or control.system_identifier != system_identifier:
         raise Refused("The volume does not hold the data of this cluster's primary.", reason=Reason.UPGRADE_FAILED)
@@ -57,6 +58,8 @@ async def upgrade_volume(task: UpgradeTask, system_identifier: str | None) -> li
         await run_program("sync", "--file-system", work)
         (work / "result").rename(finished)
         await run_program("sync", work, volume)
+    except ProgramFailedError as error:
+        raise Refused(str(error), reason=Reason.UPGRADE_FAILED) from None
     finally:
         await in_thread(lambda: shutil.rmtree(work, ignore_errors=True))
     return warnings

@@ -106,8 +106,9 @@ def _admit_tool(server: TemporaryServer, role: str) -> dict[str, str]:
     for name, text in (("ca.crt", authority.certificate), ("tls.crt", pair.certificate), ("tls.key", pair.key)):
         (server.folder / name).touch(mode=0o600)
         (server.folder / name).write_text(text)
-    server.loopback_role = role
-    server.loopback_settings = {
+    server.hba += f'host all "{role}" 127.0.0.1/32 trust\n'  # safe only in a Pod's own network
+    server.overrides |= {
+        "listen_addresses": "127.0.0.1",
         "ssl": "on",
         "ssl_cert_file": str(server.folder / "tls.crt"),
         "ssl_key_file": str(server.folder / "tls.key"),

@@ -8,7 +8,8 @@ from datetime import datetime
 
 import asyncpg
 
-from matriarch.backup.postgresql.tables.job_handlers import live_server, recovery_source
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.tables.job_handlers import live_server
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
 from matriarch.common.reasons import Reason
@@ -43,7 +44,7 @@ async def _run_and_report(job: Job, task: UndoTask) -> Result:
 
 
 async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
-    live, source = live_server(job), recovery_source(job, task)
+    live, source = live_server(job), RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
     try:
         if task.transaction is None:
             since = datetime.fromisoformat(task.since)

@@ -16,8 +16,12 @@ from functools import partial
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.physical import explaining_wal_failures
-from matriarch.backup.postgresql.drill.recovered import PlanFetcher, RecoverySource, restored_files
+from matriarch.backup.postgresql.drill.recovered import (
+    PlanFetcher,
+    RecoverySource,
+    explaining_wal_failures,
+    restored_files,
+)
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.recovery import restore
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
@@ -87,7 +91,7 @@ async def around_commit(
         async with restored_files(source, plan, omitted) as place, AsyncExitStack() as sessions:
             fetcher = _WithholdingFetcher(source, plan, place)
             try:
-                async with fetcher.serving(place):
+                async with fetcher.serving():
                     replay = partial(_replay, place, fetcher, footprint, sessions)
                     snapshots = await explaining_wal_failures(replay, fetcher.failures)
             except _NoSnapshotError:

@@ -18,7 +18,7 @@ from tests.postgres.archive.archivebed import CLUSTER, Archiver
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import amcheck
 
-UID = str(uuid.uuid4())  # its fetcher's socket lies in /tmp, where another worker's does, too
+UID = str(uuid.uuid4())
 
 
 @dataclass

@@ -219,8 +219,9 @@ def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> N
 
 @pytest.fixture(scope="module")
 def instance(tools: Path, short_folder: Path) -> Iterator[TemporaryServer]:
-    place = TemporaryServer(short_folder / "throwaway", short_folder / "sockets")
+    place = TemporaryServer(short_folder / "throwaway", short_folder / "sockets", short_folder / "throwaway" / "data")
     place.folder.mkdir()
+    place.sockets.mkdir(exist_ok=True)
     in_loop(place.create())
     in_loop(place.start())
     try:

@@ -24,7 +24,6 @@ REVIEWED = {
     ("backup.postgresql.drill.account", "/proc"): "without it, the server keeps this process's user",
     ("backup.postgresql.logical.native", "ctypes.CDLL"): "without our library, NumPy does the work",
     ("backup.postgresql.recovery.file_writer", "ctypes.CDLL"): "sync_file_range is optional",
-    ("backup.postgresql.recovery.replay", "/proc"): "only Jobs replay with it; the command imports a constant",
     ("backup.postgresql.recovery.restore", "ctypes.CDLL"): "syncfs is optional, and fsync follows",
     ("backup.postgresql.recovery.reuse", "fcntl.ioctl"): "OSError selects copying",
     ("backup.postgresql.subprocesses", "fcntl.ioctl"): "FIONREAD is portable",

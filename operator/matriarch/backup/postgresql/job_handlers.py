@@ -74,14 +74,7 @@ async def _back_up(job: Job, task: BackupTask) -> Result:
         )
         opened, warnings = await backup.backup(request)
         holds = f"{opened.body.tables} tables with {opened.body.rows} rows"
-    return Result(
-        ok=True,
-        task="backup",
-        reason=Reason.COMPLETED,
-        message=f"{opened.body.name} contains {holds}.",
-        backup=describe(store, opened),
-        warnings=warnings,
-    )
+    return job.completed(f"{opened.body.name} contains {holds}.", backup=describe(store, opened), warnings=warnings)
 
 
 async def _sweep(job: Job, task: BackupTask) -> None:
@@ -138,11 +131,8 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
     )
     done = await restore.restore(request)
     message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
-    return Result(
-        ok=True,
-        task="restore",
-        reason=Reason.COMPLETED,
-        message=message,
+    return job.completed(
+        message,
         restore=replace(done, superusers=(), roles_without_password=()),  # The full lists may not fit in a result.
         warnings=(
             *unsaved_objects.warnings(done.unsaved),
@@ -169,7 +159,7 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     message = f"Every byte of {what} was verified."
     backup = replace(describe(store, opened), folder=folder)
     missing = later_writes.after_backup(store, opened.body) if task.backup == "latest" else ""
-    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, backup=backup, not_restored=missing)
+    return job.completed(message, backup=backup, not_restored=missing)
 
 
 def apply_retention(job: Job, rules: Retention) -> Result:
@@ -177,9 +167,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     store, keys = job.store, job.keys
     store.check()
     if store.get(OWNER) is None:
-        return Result(
-            ok=True, task="retain", reason=Reason.COMPLETED, message="The store has no backups yet.", backups=0
-        )
+        return job.completed("The store has no backups yet.", backups=0)
     catalog.sweep(store, integrity.make_loss_check(store, rules.expected))
     cluster = job.spec.cluster
     before = integrity.deleted(store, rules.expected)
@@ -193,11 +181,8 @@ def apply_retention(job: Job, rules: Retention) -> Result:
         return replace(failure(job.spec, error), deleted=tuple(deleted), retryable=False)
     message = done.frozen or f"Deleted {len(done.deleted)} backups and kept {done.kept}."
     soonest = sorted(done.waiting.items(), key=lambda named: (named[1], named[0]))
-    return Result(
-        ok=True,
-        task="retain",
-        reason=Reason.COMPLETED,
-        message=message,
+    return job.completed(
+        message,
         deleted=(*done.deleted, *before),
         backups=done.kept,
         warnings=(done.frozen,) if done.frozen else (),

@@ -16,13 +16,16 @@ from matriarch.backup.sqlite.drill import drill, summarize_drill
 from matriarch.backup.sqlite.litestream import jobs as litestream_jobs
 from matriarch.backup.sqlite.litestream.pause import shipping_paused
 from matriarch.backup.sqlite.restore import RestoreRequest, restore
+from matriarch.backup.sqlite.tables import copy_tables, restore_tables, temporary_file
+from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.drill_spec import DrillTask
+from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
-from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.jobs.spec import BackupTask, RestoreTask, TablesTask
 from matriarch.repository import catalog
 from matriarch.sql.sqlite.database import translate_errors
 
@@ -65,11 +68,8 @@ def _back_up(job: Job, task: BackupTask) -> Result:
             _sweep(job, task)
         raise
     body = opened.body
-    return Result(
-        ok=True,
-        task="backup",
-        reason=Reason.COMPLETED,
-        message=f"{body.name} contains {body.tables} tables with {body.rows} rows.",
+    return job.completed(
+        f"{body.name} contains {body.tables} tables with {body.rows} rows.",
         backup=describe(job.store, opened),
         warnings=(*body.warnings, *_sweep(job, task)),
     )
@@ -91,16 +91,15 @@ def _restore(job: Job, task: RestoreTask) -> Result:
     request = RestoreRequest(store=job.store, path=path, keys=job.keys, task=task, tracker=job.tracker, stop=job.stop)
     with translate_errors(path):
         path.parent.mkdir(exist_ok=True)
-    result = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="")
     with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
         if task.shipped is None:
             done = restore(request)
             message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
-            result, kept = replace(result, message=message, restore=done), done.kept
+            result, kept = job.completed(message, restore=done), done.kept
         else:
             shipped, old = litestream_jobs.restore(job, task, path)
             message = f"The database as of {shipped.time} was restored."
-            result, kept = replace(result, message=message, shipped=shipped), (str(old),) if old else ()
+            result, kept = job.completed(message, shipped=shipped), (str(old),) if old else ()
         warnings = [f"The replaced file is kept as {file}." for file in kept]
         try:
             pod_volume.share(path)
@@ -112,16 +111,23 @@ def _restore(job: Job, task: RestoreTask) -> Result:
 def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary file and check it."""
     done = drill(task, job.store, job.keys, job.tracker, job.stop)
-    return Result(
-        ok=True,
-        task="drill",
-        reason=Reason.COMPLETED,
-        message=summarize_drill(done),
-        drill=done,
-        warnings=tuple(job.tracker.warnings),
-    )
+    return job.completed(summarize_drill(done), drill=done, warnings=tuple(job.tracker.warnings))
 
 
 def _database_path(job: Job) -> Path:
     assert job.spec.sqlite_file is not None  # it selected this handler
     return Path(job.spec.sqlite_file)
+
+
+async def run_tables(job: Job, task: TablesTask) -> Result:
+    done = await in_thread(lambda: _restore_tables(job, task))  # after SIGTERM, this waits for the cleanup
+    return job.completed(done.summary)
+
+
+def _restore_tables(job: Job, task: TablesTask) -> TablesResult:
+    path = _database_path(job)
+    if task.shipped is None:
+        return restore_tables(job.store, job.keys, path, task, job.tracker, job.stop)
+    with temporary_file(task) as restored:
+        origin = f"the database as of {litestream_jobs.restore_file(job, task.shipped, restored, '').time}"
+        return TablesResult(origin=origin, tables=copy_tables(restored, path, task, job.tracker, job.stop))

@@ -18,6 +18,7 @@ from matriarch.backup.sqlite.litestream.sidecar import read_state
 from matriarch.backup.sqlite.pod_volume import maintenance_lock
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
+from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.report import Fault, Report
 from matriarch.jobs.litestream import RUN_FOLDER
@@ -57,7 +58,7 @@ class Monitor:
         volume = shutil.disk_usage(self.path.parent.parent)
         return Report(
             version=apsw.sqlite_lib_version(),
-            size_bytes=_size(self.path) + _size(Path(f"{self.path}-wal")),
+            size_bytes=file_size(self.path) + file_size(Path(f"{self.path}-wal")),
             free_bytes=volume.free,
             total_bytes=volume.total,
             fault=self._fault,
@@ -97,10 +98,3 @@ class Monitor:
         if fault != self._fault:
             log.warning("%s", fault.message if fault is not None else f"{self.path} is healthy again.")
         self._fault = fault
-
-
-def _size(path: Path) -> int:
-    try:
-        return path.stat().st_size
-    except OSError:
-        return 0

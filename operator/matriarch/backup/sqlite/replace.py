@@ -19,6 +19,7 @@ import apsw
 
 from matriarch.backup.sqlite import in_use
 from matriarch.common.errors import Refused
+from matriarch.common.files import fsync
 from matriarch.common.reasons import Reason
 from matriarch.sql.sqlite.database import translate_errors
 
@@ -98,25 +99,17 @@ def _keep(path: Path, kept: Path) -> None:
         if subprocess.run(["cp", "-p", path, kept], capture_output=True, timeout=3600, check=False).returncode:
             kept.unlink(missing_ok=True)
             raise OSError(f"it cannot be copied to {kept}") from None
-        _sync(kept)
+        fsync(kept)
 
 
 def _switch(path: Path, checked: Path, kept: Path | None) -> None:
-    _sync(checked)
+    fsync(checked)
     for suffix in _LOGS:
         log = Path(f"{path}{suffix}")
         if kept is not None and _has_content(log):  # of a damaged or deleted database; it may help to salvage rows
             log.rename(f"{kept}{suffix}")
         log.unlink(missing_ok=True)
     Path(f"{path}-shm").unlink(missing_ok=True)
-    _sync(path.parent)
+    fsync(path.parent)
     checked.replace(path)
-    _sync(path.parent)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    fsync(path.parent)

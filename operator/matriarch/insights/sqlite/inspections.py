@@ -10,9 +10,10 @@ from pathlib import Path
 import apsw
 
 from matriarch.common.errors import Corrupt, Unavailable
+from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors
 from matriarch.insights.sqlite.processes import list_processes
-from matriarch.insights.sqlite.reader import Reader, companion, file_size
+from matriarch.insights.sqlite.reader import Reader, companion
 from matriarch.reports.insights import Inspection, Topic, Value
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
 

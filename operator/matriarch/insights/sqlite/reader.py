@@ -34,13 +34,6 @@ def companion(path: Path, suffix: str) -> Path:
     return Path(f"{path.resolve()}{suffix}")
 
 
-def file_size(path: Path) -> int:
-    try:
-        return path.stat().st_size
-    except OSError:
-        return 0
-
-
 @dataclass(frozen=True, slots=True)
 class Reader:
     path: Path

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from matriarch.common.errors import Unavailable
+from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors, rules
 from matriarch.insights.sqlite.advisor import Advice, advise
-from matriarch.insights.sqlite.reader import Reader, companion, file_size
+from matriarch.insights.sqlite.reader import Reader, companion
 from matriarch.reports.insights import Finding, Report, SkippedCheck
 
 MAX_FINDINGS = 200

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, TypeVar
 
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Unavailable
+from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.insights.history import HistoryStore
-from matriarch.insights.sqlite.reader import Reader, companion, file_size
+from matriarch.insights.sqlite.reader import Reader, companion
 from matriarch.reports.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.reports.insights import History, Inspection, MetricPoint, Report, Topic
 

@@ -89,12 +89,15 @@ async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) ->
         return Replayed(3, ends * SEGMENT_SIZE, None, ())
 
     route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    known = cast("RecoveryPlan", type("Known", (), {"whole": 5 * SEGMENT_SIZE, "route": route}))
+    known = cast(
+        "RecoveryPlan",
+        type("Known", (), {"target": recovery_plan.target_of(TIME), "whole": 5 * SEGMENT_SIZE, "route": route}),
+    )
     if ends < 5:
         with pytest.raises(Unavailable, match="a WAL file in between"):
-            await _replay_to_target_or_end(TIME, known, tmp_path, run)
+            await _replay_to_target_or_end(known, tmp_path, run)
     else:
-        assert (await _replay_to_target_or_end(TIME, known, tmp_path, run)).timeline == 3
+        assert (await _replay_to_target_or_end(known, tmp_path, run)).timeline == 3
     assert "restore_command = 'false'" in runs[1]
     assert "recovery_target_timeline = '2'" in runs[1]
     assert "recovery_target_time = ''" in runs[1]
@@ -104,9 +107,11 @@ async def test_without_the_source_s_word_it_is_not_taken_for_reached(tmp_path: P
     async def run() -> Replayed:
         raise NotReached("")
 
-    known = cast("RecoveryPlan", type("Unknown", (), {"whole": None, "route": None}))
+    known = cast(
+        "RecoveryPlan", type("Unknown", (), {"target": recovery_plan.target_of(TIME), "whole": None, "route": None})
+    )
     with pytest.raises(NotReached):
-        await _replay_to_target_or_end(TIME, known, tmp_path, run)
+        await _replay_to_target_or_end(known, tmp_path, run)
 
 
 @pytest.mark.parametrize("comes", [True, False])

@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 import os
 from collections import deque
-from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.backup.postgresql.drill.settings import settings
 from matriarch.backup.postgresql.recovery import system_identifier
 from matriarch.backup.postgresql.recovery.plan import target_of
 from matriarch.backup.postgresql.recovery.replay import NotReached, _error_from_log, _settings
-from matriarch.backup.postgresql.recovery.volume import RecoveryRequest, _archive
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RecoverResult, Result, exit_code
@@ -22,7 +21,6 @@ from matriarch.jobs.runner import reason_of
 from matriarch.jobs.spec import Exit, JobSpec, RecoverTask, RecoveryTarget
 from matriarch.postgres.restore_marker import restored_by
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
-from tests.unit.support.archive_world import MemoryStore
 
 FIVE = "000000010000000000000005"
 LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123+00"
@@ -111,9 +109,8 @@ def test_only_a_mark_counts_as_one(text: str) -> None:
 
 
 def test_the_source_s_settings_are_overruled() -> None:
-    words = _settings(Path("/run/x"), {"max_prepared_transactions": 500, "max_connections": 900}, 17)
-    values = dict(word.split("=", 1) for word in words[1::2])
-    assert set(words[::2]) == {"-c"}
+    values = {**settings("/run/x", 500), **_settings({"max_prepared_transactions": 500, "max_connections": 900})}
+    assert values["fsync"] == "on"
     assert values["archive_mode"] == "off"
     assert values["listen_addresses"] == ""
     assert values["shared_preload_libraries"] == ""
@@ -125,21 +122,6 @@ def test_identifiers_are_like_initdb_s() -> None:
     made = system_identifier.new_identifier()
     assert 0 < made < 1 << 64
     assert made & 0xFFF == os.getpid() & 0xFFF
-
-
-def test_wal_is_fetched_at_the_rate_of_the_job() -> None:
-    task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))
-    spec = JobSpec(
-        task="recover",
-        cluster=ClusterIdentity(namespace="prod", name="orders", uid="u"),
-        store=StoreSpec(local=LocalStore(path="/x")),
-        recover=task,
-        max_rate=5 << 20,
-    )
-    config = _archive(
-        RecoveryRequest(spec=spec, task=task, store=MemoryStore(), keys=(), key_folder=""), Path("/v/pgdata.new")
-    )
-    assert (config.mode, config.max_rate) == ("fetch", 5 << 20)
 
 
 def test_the_task_and_its_result_come_back_as_they_went() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.postgresql.drill import physical
+from matriarch.backup.postgresql.drill import recovered
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.reasons import Reason
@@ -146,6 +146,6 @@ async def test_a_store_that_was_away_while_wal_was_replayed_is_no_damage(reason:
         raise Corrupt("PostgreSQL did not start")
 
     with pytest.raises(kind, match="no answer") as raised:
-        await physical.explaining_wal_failures(start, [FetchResult("no", "00000001: no answer", reason)])
+        await recovered.explaining_wal_failures(start, [FetchResult("no", "00000001: no answer", reason)])
     failed = last(str(raised.value.reason))
     assert (blocking_drill([failed]) is None) is (kind is Unavailable)

@@ -17,6 +17,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 from matriarch.postgres.sql import quote
+from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Session
 from matriarch.sql.sessions import DRIVER_ERRORS, connect
 
@@ -36,24 +37,11 @@ async def count_contents(place: TemporaryServer) -> ContentSummary:
 
     Raises Corrupt (EmptyBackup) if there is no table, because an empty server would pass every integrity check.
     """
-    session = await place.server.connect("postgres", name="matriarch drill")
-    try:
-        names = [
-            r[0]
-            for r in await session.fetch(
-                "SELECT datname FROM pg_catalog.pg_database "
-                "WHERE datallowconn AND datname NOT IN ('template0', 'template1') ORDER BY datname"
-            )
-        ]
-    finally:
-        await session.close(timeout=5)
+    names = [name for name in await read_databases(place.server) if name != "template1"]
     tables = 0
     for name in names:
-        session = await place.server.connect(name, name="matriarch drill")
-        try:
+        async with place.server.session(name, name="matriarch drill") as session:
             tables += len(await find_tables(session))
-        finally:
-            await session.close(timeout=5)
     if tables == 0:
         raise Corrupt(
             "The restored server has no user tables: the server was empty or had already lost its data when "
@@ -77,17 +65,14 @@ async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> 
     if not queries:
         return
     role = f"matriarch_drill_{secrets.token_hex(4)}"
-    session = await place.server.connect("postgres", name="matriarch drill")
-    try:
+    databases = set(await read_databases(place.server))
+    async with place.server.session("postgres", name="matriarch drill") as session:
         await session.execute(f"CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor")
-        there = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database WHERE datallowconn")}
-        for name in {q.database for q in queries} & there:
+        for name in {q.database for q in queries} & databases:
             await session.execute(f"GRANT CONNECT ON DATABASE {quote(name)} TO {role}")
             await session.execute(f"ALTER DATABASE {quote(name)} CONNECTION LIMIT -1")
-    finally:
-        await session.close(timeout=5)
     for query in queries:
-        if query.database not in there:
+        if query.database not in databases:
             raise _failed(query, f"the backup has no database {query.database}")
         await _run_query(place, role, query)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from matriarch.backup.postgresql.drill.run import Clock, drill
 from matriarch.common.progress import duration
-from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -14,9 +13,7 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary server and check it."""
     job.tracker = clock = Clock(throttle=job.tracker.throttle)
     done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
-    return Result(
-        ok=True, task="drill", reason=Reason.COMPLETED, message=summarize_drill(done, task.method), drill=done
-    )
+    return job.completed(summarize_drill(done, task.method), drill=done)
 
 
 def summarize_drill(done: DrillResult, method: str) -> str:

@@ -1,37 +1,47 @@
-"""Recover a temporary server to a recovery target, for commands that read old data while the cluster runs.
-
-The server has the settings of a drill: it archives nothing, runs no subscriptions or jobs, and only this user can
-reach its socket.
-"""
+"""Restore a physical backup into a temporary server, and serve it the archived WAL up to a recovery target."""
 
 from __future__ import annotations
 
+import shutil
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from matriarch.backup.postgresql.drill import physical
-from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
+from matriarch.backup.postgresql.drill.server import TemporaryServer, remove_folder, temporary_server
 from matriarch.backup.postgresql.recovery import restore, settings
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.replay import TARGET_NOT_REACHED_LINE
-from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
+from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.decide.restore.pitr import LATEST, Route, Target
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.sql.sessions import DRIVER_ERRORS
+
+if TYPE_CHECKING:
+    from matriarch.jobs.runner import Job
+
+T = TypeVar("T")
+
+CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
+_FETCH_WITHIN = 600  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for the store.
+_STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The fetcher's own backoff then takes over.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,43 +55,110 @@ class RecoverySource:
     max_rate: int | None = None
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
+    read_keys: Callable[[], tuple[Kek, ...]] | None = None  # again, if they are rotated during a recovery
+
+    @classmethod
+    def of_job(cls, job: Job, folder: str, *, allow_unencrypted: bool) -> RecoverySource:
+        return cls(
+            store=job.spec.required_store,
+            keys=job.keys,
+            folder=Path(folder),
+            allow_unencrypted=allow_unencrypted,
+            max_rate=job.spec.max_rate,
+            tracker=job.tracker,
+            stop=job.stop,
+            read_keys=job.read_keys,
+        )
 
     def open(self) -> Store:
         return open_store(self.store, self.stop)
 
-    def open_wal(self, system: int) -> WalRepository:
+    def open_wal(self, system: int, **store_options: Any) -> WalRepository:
+        store = open_store(self.store, self.stop, **store_options)
+        store.check()
         return WalRepository(
-            self.open(),
-            Keyring(self.keys, time.time),
+            store,
+            Keyring(self.keys, time.time, self.read_keys),
             system=system,
             cluster=ClusterIdentity(namespace="", name="", uid=""),  # Unused, because nothing is archived.
             after_get=Throttle(self.max_rate, self.stop.sleep) if self.max_rate else lambda _: None,
         )
 
 
-class PlanFetcher(physical.RecordingFetcher):
-    """Fetch the WAL of a recovery plan, and report the progress of its replay."""
+@dataclass(frozen=True, slots=True)
+class RecoveryEnd:
+    """Where replay ended. `newest` is the time of the last replayed commit, or None if there was none."""
 
-    def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer) -> None:
-        system = int(plan.opened.body.origin.system_identifier)
-        super().__init__(place, lambda: source.open_wal(system), lambda: system, prefetch=2 * SEGMENT_SIZE, parallel=2)
-        self._tracker = source.tracker
+    newest: datetime | None
+    end: int
+    timeline: int
+
+
+class PlanFetcher(Fetcher):
+    """Fetch the WAL of a recovery plan, `ahead` segments in advance, and report the progress of its replay."""
+
+    def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2) -> None:
+        system, parallel = int(plan.opened.body.origin.system_identifier), min(ahead, 4)
+        open_wal = partial(source.open_wal, system, outage=_STORE_OUTAGE, connections=parallel + 2)
+        super().__init__(open_wal, lambda: system, place.spool, prefetch=ahead * SEGMENT_SIZE, parallel=parallel)
+        self.failures: list[FetchResult] = []
+        self._tracker, self._server = source.tracker, place
 
     async def fetch(self, text: str) -> FetchResult:
-        found = await super().fetch(text)
-        if found.word == "ok" and "." not in text:
-            self._tracker.count(SEGMENT_SIZE)
+        found, tracker = await super().fetch(text), self._tracker
+        if found.word == "no":
+            self.failures.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
+        elif self._server.account is not None:
+            self._server.account.own(self._spool)
+        if found.word == "ok" and "." not in text and tracker.bytes_total:
+            tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
         return found
 
     @asynccontextmanager
-    async def serving(self, place: TemporaryServer) -> AsyncIterator[None]:
-        listener = await serve(physical.wal_socket(place), None, self)
+    async def serving(self) -> AsyncIterator[None]:
+        """Answer the server's restore_command during the block. Prefetched files are removed afterwards."""
+        listener = await serve(self._server.sockets / "wal", None, self)
         try:
             yield
         finally:
             listener.close()
             for download in list(self._under_way.values()):
                 download.cancel()
+            await in_thread(lambda: remove_folder(self._spool))
+
+
+async def explaining_wal_failures(start: Callable[[], Awaitable[T]], failures: list[FetchResult]) -> T:
+    try:
+        return await start()
+    except Corrupt as error:
+        if not failures:
+            raise
+        # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
+        message = f"The WAL archive could not be replayed: {failures[-1].text}."
+        if not failures[-1].reason:  # The store was unavailable for minutes, which is no evidence of damage.
+            raise Unavailable(message, reason=Reason.STORE_UNAVAILABLE) from error
+        raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
+
+
+async def restore_files(source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, **options: Any) -> None:
+    """Restore the backup and write the recovery settings. `options` are those of PhysicalRestoreRequest."""
+    request = restore.PhysicalRestoreRequest(
+        store=await in_thread(source.open),
+        keys=source.keys,
+        backup=plan.opened.body.name,
+        directory=place.data,
+        allow_unencrypted=source.allow_unencrypted,
+        tracker=source.tracker,
+        stop=source.stop,
+        **options,
+    )
+    await in_thread(lambda: restore.restore(request))
+    if plan.route is None:
+        _configure(place.data, plan.target, None, None)
+    else:
+        client = shutil.which(Path(CLIENT).name) or CLIENT
+        command = f"{client} --socket {place.sockets / 'wal'} --timeout {_FETCH_WITHIN} fetch %f %p"
+        _configure(place.data, plan.target, command, plan.route.timeline)
 
 
 @asynccontextmanager
@@ -91,19 +168,7 @@ async def restored_files(
     """Yield a server that has the backup's files and recovery settings but is not started. It is deleted on exit."""
     async with temporary_server(source.folder) as place:
         place.overrides |= {"fsync": "off", "full_page_writes": "off"}
-        request = restore.PhysicalRestoreRequest(
-            store=await in_thread(source.open),
-            keys=source.keys,
-            backup=plan.opened.body.name,
-            directory=place.data,
-            allow_unencrypted=source.allow_unencrypted,
-            temporary=True,
-            omitted=omitted,
-            tracker=source.tracker,
-            stop=source.stop,
-        )
-        await in_thread(lambda: restore.restore(request))
-        _configure(place, plan, plan.target, physical.restore_command(place) if plan.route else None)
+        await restore_files(source, plan, place, temporary=True, omitted=omitted)
         source.tracker.step("Replaying", bytes_total=plan.wal)
         yield place
 
@@ -112,40 +177,87 @@ async def restored_files(
 async def recovered(source: RecoverySource, plan: RecoveryPlan) -> AsyncIterator[TemporaryServer]:
     """Yield a server that was recovered to the plan's target and promoted. The caller must set a timeout."""
     async with restored_files(source, plan) as place:
-        fetcher = PlanFetcher(source, plan, place)
-        try:
-            async with fetcher.serving(place):
-                await physical.explaining_wal_failures(place.start, fetcher.failures)
-        except Corrupt as error:
-            if TARGET_NOT_REACHED_LINE not in str(error):
-                raise
-            await _recover_to_end(place, plan)
-        if plan.target == LATEST:
-            physical.require_whole_route(place, plan.route, await physical.read_recovery_end(place))
+        await replay_plan(source, plan, place)
         yield place
 
 
-async def _recover_to_end(place: TemporaryServer, plan: RecoveryPlan) -> None:
-    """Accept the end of the fetched WAL if it is equivalent to the target. recovery/volume.py explains when it is."""
+async def replay_plan(
+    source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2
+) -> RecoveryEnd:
+    """Start the server on its restored files, and check that replay reaches the plan's target.
+
+    Raises Corrupt (RestoreFailed, ObjectCorrupt), Refused, or Unavailable after a long store outage.
+    """
+    fetcher = PlanFetcher(source, plan, place, ahead=ahead)
+    try:
+        async with fetcher.serving():
+            await explaining_wal_failures(place.start, fetcher.failures)
+    except Corrupt as error:
+        if TARGET_NOT_REACHED_LINE not in str(error):
+            raise
+        return await _recover_to_end(place, plan)
+    return await _read_end(place, plan.route if plan.target == LATEST else None)
+
+
+def retarget_to_end(data: Path, plan: RecoveryPlan) -> bool:
+    """After PostgreSQL has run out of WAL, make its end the target if that is equivalent. Return whether it is.
+
+    PostgreSQL recognizes a target only from the WAL that follows it, and there may be none. The end of WAL is
+    equivalent in three cases:
+
+    - The target is `immediate` and the server was idle during the backup. No WAL follows the consistency point, so all
+      of that WAL represents the same state.
+    - The target is a time after the last commit, and the archive is known to be complete up to that time.
+    - The target is an LSN after the last record. The plan has already checked that the WAL reaches it.
+
+    The second run uses only the WAL that the first run left in pg_wal, so it ends at the same point. With the archive,
+    it could replay a commit after the target time that was archived in the meantime.
+    """
     kind = plan.target.kind
     if kind not in ("immediate", "lsn") and plan.whole is None:
+        return False
+    _configure(data, LATEST, None, plan.route.timeline if plan.route and kind != "immediate" else None)
+    return True
+
+
+async def _recover_to_end(place: TemporaryServer, plan: RecoveryPlan) -> RecoveryEnd:
+    if not retarget_to_end(place.data, plan):
         raise Refused(
             "Recovery replayed all archived WAL without reaching the target. Choose an earlier target, or `latest`.",
             reason=Reason.TARGET_NOT_REACHED,
         )
-    _configure(place, plan, LATEST, None)
     await place.start()
-    found = await physical.read_recovery_end(place)
-    physical.require_whole_route(place, plan.route if kind == "lsn" else None, found)
+    found = await _read_end(place, plan.route if plan.target.kind == "lsn" else None)
     if plan.whole is not None and found.end < plan.whole:
         raise Corrupt(
             f"Replay ended at {format_lsn(found.end)}, but the commits up to {plan.target.value} extend to "
             f"{format_lsn(plan.whole)}: the WAL in between is damaged.",
             reason=Reason.OBJECT_CORRUPT,
         )
+    return found
 
 
-def _configure(place: TemporaryServer, plan: RecoveryPlan, target: Target, command: str | None) -> None:
-    timeline = plan.route.timeline if plan.route and plan.target.kind != "immediate" else None
+async def _read_end(place: TemporaryServer, route: Route | None) -> RecoveryEnd:
+    """Query where recovery ended, which the server keeps while it runs. Raises Corrupt if `route` leads further."""
+    try:
+        async with place.server.session("postgres", name="matriarch drill") as session:
+            ((newest, end, timeline),) = await session.fetch("""
+                SELECT pg_last_xact_replay_timestamp(), coalesce(pg_last_wal_replay_lsn(), '0/0'), timeline_id
+                FROM pg_control_checkpoint()
+            """)
+    except DRIVER_ERRORS as error:
+        raise Corrupt(
+            f"Cannot query the temporary server: {safe_error_text(error)}", reason=Reason.RESTORE_FAILED
+        ) from error
+    if route is not None and route.goes_on_after(end):
+        raise Corrupt(
+            f"Replay ended at {format_lsn(end)} although the archive reaches {format_lsn(route.end)} on "
+            f"timeline {route.timeline}: the WAL in between is damaged. PostgreSQL log: {place.complaint()}",
+            reason=Reason.OBJECT_CORRUPT,
+        )
+    return RecoveryEnd(newest, end, timeline)
+
+
+def _configure(data: Path, target: Target, command: str | None, timeline: int | None) -> None:
     # Replace the source's file, so that none of its ALTER SYSTEM settings apply.
-    (place.data / "postgresql.auto.conf").write_text(settings.settings(target, command, timeline), encoding="utf-8")
+    (data / "postgresql.auto.conf").write_text(settings.settings(target, command, timeline), encoding="utf-8")

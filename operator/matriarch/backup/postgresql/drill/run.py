@@ -18,20 +18,25 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill import checks, physical
+from matriarch.backup.postgresql.drill import checks
+from matriarch.backup.postgresql.drill.recovered import RecoverySource, replay_plan, restore_files
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.load.naming import default_name, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
-from matriarch.common.cancellation import StopFlag
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, require_sound
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
+from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.restore.pitr import LATEST, Route, route
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec, RestoreTask
-from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.repository import failed_checks, manifest_reader, names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -40,6 +45,8 @@ from matriarch.repository.stores.base import Store
 from matriarch.sql.reindex.collations import adopt_icu_version
 
 _CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
+_GAP_POLL = 5.0  # seconds
+_PREFETCH = 8  # WAL segments
 _REPLAYS = ("Roles", "Loading", "Replaying")
 
 
@@ -72,12 +79,15 @@ async def drill(
     spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
 ) -> DrillResult:
     """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
+    source = RecoverySource(
+        spec.required_store, keys, Path(task.folder), task.allow_unencrypted, spec.max_rate, clock, stop
+    )
     end = time.monotonic() + task.timeout
     # Threads check only the stop flag, and the event loop waits for them.
     bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
-        async with temporary_server(Path(task.folder)) as place, asyncio.timeout(task.timeout):
-            return await _drill(place, spec, task, store, keys, clock, stop)
+        async with temporary_server(source.folder) as place, asyncio.timeout(task.timeout):
+            return await _drill(place, source, task, store, clock)
     except (TimeoutError, MatriarchError) as error:
         if time.monotonic() < end:
             raise
@@ -91,37 +101,31 @@ async def drill(
 
 
 async def _drill(
-    place: TemporaryServer,
-    spec: JobSpec,
-    task: DrillTask,
-    store: Store,
-    keys: tuple[Kek, ...],
-    clock: Clock,
-    stop: StopFlag,
+    place: TemporaryServer, source: RecoverySource, task: DrillTask, store: Store, clock: Clock
 ) -> DrillResult:
     began = datetime.now(UTC)
     clock.step("Checking")
-    opened = await open_backup(store, keys, task)
+    opened = await open_backup(store, source.keys, task)
     if task.method == "physical":
-        way = await physical.restore_files(place, spec, task, store, opened, keys, clock, stop)
+        wal = await in_thread(lambda: _find_route(source, task, store, opened)) if task.archive else None
+        plan = RecoveryPlan(opened, LATEST, None, wal)
+        await restore_files(source, plan, place)
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
-            replayed = await physical.replay(place, spec, way, keys, stop)
+            replayed = await replay_plan(source, plan, place, ahead=_PREFETCH)
         newest = replayed.newest
         lsn, timeline = format_lsn(replayed.end), replayed.timeline
         clock.step("Comparing")
         await place.preload_installed()
         await adopt_icu_version(place.server)  # as a restored cluster does; pg_amcheck would otherwise report damage
         held = await checks.count_contents(place)
-        size = opened.body.size
     else:
         newest, lsn, timeline = None, None, None
-        held = await _load(place, spec, task, store, opened, keys, clock, stop)
-        size = opened.body.size
+        held = await _load(place, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
     async with failed_checks.recording_failure(store, opened.manifest, depth):
-        await checks.amcheck(place, task.amcheck, stop)
+        await checks.amcheck(place, task.amcheck, source.stop)
     await asyncio.to_thread(failed_checks.record_success, store, opened.manifest, depth)
     clock.step("Querying")
     queries = task.queries
@@ -141,7 +145,7 @@ async def _drill(
         download=round(download, 3),
         replay=round(replay, 3),
         checks=round(checking, 3),
-        size=size,
+        size=opened.body.size,
         databases=held.databases,
         tables=held.tables,
         queries=len(task.queries),
@@ -158,41 +162,49 @@ async def open_backup(store: Store, keys: tuple[Kek, ...], task: DrillTask) -> O
         manifest_reader.find_trusted, store, task.backup, keys, task.allow_unencrypted, task.method
     )
     manifest_reader.require_engine(opened, sqlite=False)
-    _check_manifest(opened, task)
-    return opened
-
-
-def _check_manifest(opened: OpenedManifest, task: DrillTask) -> None:
-    if task.manifest_sha256 is not None and opened.manifest.sha256 != task.manifest_sha256:
-        raise Corrupt(
-            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
-            "or rolled back.",
-            reason=Reason.MANIFEST_CORRUPT,
-        )
-    if opened.body.suspect:
-        raise Refused(
-            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup.",
-            reason=Reason.SUSPECT,
-        )
+    require_sound(opened, task.manifest_sha256)
     if task.method == "logical" and opened.details.tables == 0:
         raise Corrupt(
             f"{opened.body.name} contains no tables: the server was empty or had already lost its data when "
             "it was backed up. Check the cluster and its earlier backups.",
             reason=Reason.EMPTY_BACKUP,
         )
+    return opened
+
+
+def _find_route(source: RecoverySource, task: DrillTask, store: Store, opened: OpenedManifest) -> Route:
+    """Return the WAL route to the end of the archive. This runs before anything is restored.
+
+    The cluster uploads in parallel, so a gap near the end may be filled moments later. Raises Refused (WalMissing) if
+    a gap persists, or if the archive ends before the position that the cluster reports as archived.
+    """
+    until, system = time.monotonic() + task.gap_patience, int(opened.body.origin.system_identifier)
+    while True:
+        source.stop.check()
+        found = route(base_of(opened.body), read_archive(store, source.keys, system), LATEST)
+        wrong = found.message if isinstance(found, Verdict) else _missing_wal_message(found, task.archived_to)
+        if not isinstance(found, Verdict) and wrong is None:
+            return found
+        if time.monotonic() >= until:
+            raise Refused(wrong or "", reason=found.reason if isinstance(found, Verdict) else Reason.WAL_MISSING)
+        source.stop.sleep(min(_GAP_POLL, task.gap_patience))
+
+
+def _missing_wal_message(found: Route, archived_to: str | None) -> str | None:
+    if archived_to is None or found.end >= parse_lsn(archived_to):
+        return None
+    missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
+    return (
+        f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, but the cluster reports "
+        f"WAL archived up to {archived_to}: {missing} is missing, as is all later WAL."
+    )
 
 
 async def _load(
-    place: TemporaryServer,
-    spec: JobSpec,
-    task: DrillTask,
-    store: Store,
-    opened: OpenedManifest,
-    keys: tuple[Kek, ...],
-    clock: Clock,
-    stop: StopFlag,
+    place: TemporaryServer, source: RecoverySource, store: Store, opened: OpenedManifest
 ) -> checks.ContentSummary:
     """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
+    keys, clock, stop = source.keys, source.tracker, source.stop
     clock.step("Loading")
     await place.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
     wanted = RestoreTask(
@@ -200,7 +212,7 @@ async def _load(
         mode="new",
         restore_id=place.folder.name,
         manifest_sha256=opened.manifest.sha256,
-        allow_unencrypted=task.allow_unencrypted,
+        allow_unencrypted=source.allow_unencrypted,
         amcheck=False,  # The drill runs it later, on all databases.
     )
     done = await restore.restore(

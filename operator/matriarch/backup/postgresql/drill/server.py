@@ -1,12 +1,13 @@
-"""The temporary PostgreSQL server of drills, rehearsals, undo and table restores.
+"""The temporary PostgreSQL server of drills, rehearsals, undo, table restores, recoveries and major upgrades.
 
-It listens only on a Unix socket and is stopped in immediate mode.
+It listens only on a Unix socket and ignores the configuration that came with its data.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import shutil
 import signal
@@ -14,75 +15,89 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections import deque
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
-
-import asyncpg
+from typing import IO, Any
 
 from matriarch.backup.postgresql.drill.account import Account, find_account
+from matriarch.backup.postgresql.drill.programs import STOP_WITHIN, cannot_start, run_program, start_program
 from matriarch.backup.postgresql.drill.settings import HBA, PORT, extension_settings, last_log_error, settings
 from matriarch.backup.postgresql.subprocesses import data_major, find_tool
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
+from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Server, restore_parameters
 
-LOOK_EVERY = 0.2  # Seconds between polls.
-STOP_WITHIN = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
+log = logging.getLogger(__name__)
+
+_POLL = 0.2  # Seconds between polls.
 _TOOL_WITHIN = 120.0  # Seconds allowed for initdb and other tools.
 START_TIMEOUT = 300.0  # Seconds allowed for a start without recovery.
 _SWEEPS = 20
 _VERSION = 170000  # The minimum version. drill.settings uses parameters that older servers reject.
-_LOG_END = 20_000  # Bytes to read from the end of the log.
+_LOG_LINES = 200
+
+
+class ServerExitedError(Corrupt):
+    """The server has ended with an error."""
 
 
 @dataclass(slots=True)
 class TemporaryServer:
-    """A temporary server whose data, log and settings are all in `folder`.
+    """A server on `data`, whose configuration files are in `folder`.
 
     `sockets` must be a short path, because a socket path is limited to 107 bytes.
     """
 
     folder: Path
     sockets: Path
+    data: Path
     account: Account | None = None
-    loopback_role: str | None = None
-    """A role that may also connect to 127.0.0.1 without a password. Use this only in a Pod's own network."""
-    loopback_settings: dict[str, str] = field(default_factory=dict)
+    bin_dir: Path | None = None  # By default, the programs are found by the version of the data.
+    superuser: str = "postgres"
+    hba: str = HBA
     overrides: dict[str, str] = field(default_factory=dict)
     """Settings that replace those of a drill."""
-    _process: subprocess.Popen[str] | None = field(default=None, repr=False)
-    _working: subprocess.Popen[str] | None = field(default=None, repr=False)  # The running initdb or other tool.
-    _stopped: bool = False
-    _starting: threading.Lock = field(default_factory=threading.Lock, repr=False)
-
-    @property
-    def data(self) -> Path:
-        return self.folder / "data"
+    forwards_log: bool = False  # to this process's log
+    log_lines: deque[str] = field(default_factory=lambda: deque(maxlen=_LOG_LINES), repr=False)
+    _process: subprocess.Popen[str] | None = None
+    _log_reader: threading.Thread | None = None
 
     @property
     def spool(self) -> Path:
         """The directory for fetched WAL, by a path that both this process and the server can use."""
-        return (self.account.folder if self.account else self.folder) / "wal-ahead"
+        return (self.account.folder if self.account else self.data.parent) / "archive-spool"
 
     @property
     def server(self) -> Server:
         """Return connection settings for the superuser, which override any settings restored with the data."""
-        where = {"host": str(self.sockets), "port": str(PORT), "user": "postgres", "dbname": "postgres"}
+        where = {"host": str(self.sockets), "port": str(PORT), "user": self.superuser, "dbname": "postgres"}
         return Server(where, parameters=restore_parameters(_VERSION))
 
-    async def create(self, major: int | None = None) -> None:
-        """Create an empty data directory for a logical backup, of the version `major` if that is installed.
+    def program(self, name: str, major: int | None = None) -> str:
+        return str(self.bin_dir / name) if self.bin_dir else find_tool(name, major or data_major(self.data))
 
-        Raises Unavailable (TargetUnavailable).
-        """
-        arguments = ["-D", str(self.data), "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-k",
-                     "--no-instructions"]  # fmt: skip
-        await asyncio.to_thread(self._tool, "initdb", arguments, major)
+    async def run_tool(self, name: str, *arguments: str, major: int | None = None) -> str:
+        """Run a short program on the data directory, and return its output. Raises ProgramFailedError."""
+        command, options = self._prepare(self.program(name, major), arguments)
+        return await run_program(*command, timeout=_TOOL_WITHIN, **options)
+
+    async def read_control(self) -> ControlData:
+        return parse_controldata(await self.run_tool("pg_controldata"))
+
+    async def create(self, major: int | None = None, *, checksums: bool = True) -> None:
+        """Create an empty data directory, of the version `major` if that is installed."""
+        await self.run_tool(
+            "initdb",
+            *("-U", self.superuser, "-E", "UTF8", "--locale=C.UTF-8", "--no-sync", "--no-instructions"),
+            *("--auth-local=peer", "--auth-host=reject", "--data-checksums" if checksums else "--no-data-checksums"),
+            major=major,
+        )
 
     async def start_empty(self, major: int, extensions: Mapping[str, Collection[str]]) -> None:
         """Create and start a server for a logical backup. Raises MatriarchError."""
@@ -96,162 +111,132 @@ class TemporaryServer:
                 reason=Reason.TIMED_OUT,
             ) from None
 
-    async def start(self, extensions: Mapping[str, Collection[str]] | None = None) -> None:
+    async def start(self, extensions: Mapping[str, Collection[str]] = {}) -> None:
         """Start the server and wait until it accepts writes, after any recovery. The caller must set a timeout.
 
-        `extensions` lists, by database, the extensions that must work.
-
-        Raises Corrupt (RestoreFailed), with PostgreSQL's error message, if the server does not start.
+        `extensions` lists, by database, the extensions that must work. Raises ServerExitedError.
         """
         try:
-            await self._start(extensions or {})
-        except Corrupt as error:
+            await self._start(extensions)
+        except ServerExitedError as error:
             if not unlogged_in_the_way(str(error)):
                 raise
-            await self._start(extensions or {})
+            await self._start(extensions)
 
     async def preload_installed(self) -> None:
         """Restart if the databases have extensions that need a preloaded library. A physical manifest lists none."""
-        async with self.server.session("postgres", name="matriarch drill") as session:
-            names = await session.fetch(
-                "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND datconnlimit <> -2"
-            )
         extensions = {}
-        for (name,) in names:
+        for name in await read_databases(self.server):
             async with self.server.session(name, name="matriarch drill") as session:
                 rows = await session.fetch(
                     "SELECT name FROM pg_catalog.pg_available_extensions WHERE installed_version IS NOT NULL"
                 )
             extensions[name] = [row[0] for row in rows]
-        if (process := self._process) is None or extension_settings(extensions) == extension_settings({}):
-            return
-        process.send_signal(signal.SIGINT)
-        while process.poll() is None:  # noqa: ASYNC110 - the caller sets the timeout
-            await asyncio.sleep(LOOK_EVERY)
-        await self.start(extensions)
+        if extension_settings(extensions) != extension_settings({}):
+            await self.shut_down()
+            await self.start(extensions)
 
-    async def read_control(self) -> ControlData:
-        arguments = ["-D", str(self.data)]
-        return parse_controldata(
-            await asyncio.to_thread(self._tool, "pg_controldata", arguments, data_major(self.data))
-        )
-
-    async def _start(self, extensions: Mapping[str, Collection[str]]) -> None:
-        await self.launch(extensions)
-        while not await self._answers():
-            self.check_running()
-            await asyncio.sleep(LOOK_EVERY)
+    async def configure(self, extensions: Mapping[str, Collection[str]]) -> dict[str, str]:
+        """Write the configuration files, and return all settings."""
+        files = {"config_file": "", "hba_file": self.hba, "ident_file": ""}
+        for name, text in files.items():
+            (self.folder / name).write_text(text)
+        control = await self.read_control()
+        return {
+            **{name: str(self.folder / name) for name in files},
+            **settings(str(self.sockets), control.critical["max_prepared_transactions"]),
+            **origin_limits(data_major(self.data)),
+            **extension_settings(extensions),
+            **self.overrides,
+        }
 
     async def launch(self, extensions: Mapping[str, Collection[str]]) -> None:
         """Start the server without waiting for it. One that is already running is stopped in immediate mode."""
-        if self._process is not None:
-            await asyncio.to_thread(_quit, self._process)
-        major, control = data_major(self.data), await self.read_control()
-        hba = HBA if self.loopback_role is None else f'{HBA}host all "{self.loopback_role}" 127.0.0.1/32 trust\n'
-        for name, text in (("drill.conf", ""), ("hba", hba), ("ident", "")):
-            (self.folder / name).write_text(text)
-        self.sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
-        prepared = control.critical.get("max_prepared_transactions", 0)
-        chosen = settings(str(self.sockets), str(self.folder / "hba"), str(self.folder / "ident"), prepared)
-        chosen = {**chosen, **origin_limits(major), **extension_settings(extensions), **self.overrides}
-        if self.loopback_role is not None:
-            chosen = {**chosen, "listen_addresses": "127.0.0.1", **self.loopback_settings}
-        program = find_tool("postgres", major)
-        arguments = [program, "-D", str(self.data), "-c", f"config_file={self.folder / 'drill.conf'}"]
-        for name, value in chosen.items():
-            arguments += ["-c", f"{name}={value}"]
-        with (self.folder / "log").open("ab") as log:
-            self._process = self._spawn(arguments, log)
-
-    def _spawn(self, command: list[str], output: Any) -> subprocess.Popen[str]:
-        """Start a program in a process group of its own. An asyncio process would end with its event loop."""
-        account = self.account
-        try:
-            if account is not None:
-                account.own(self.folder)
-                account.own(self.sockets)
-                command = [word.replace(str(self.folder), str(account.folder)) for word in command]
-            return subprocess.Popen(
-                command,
-                env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", "HOME": str(self.folder)},
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                text=True,
-                start_new_session=True,
-                **(account.process_options if account else {}),
-            )
-        except OSError as error:
-            advice = f" PostgreSQL does not run as root, so user {account.uid} must have access." if account else ""
-            raise Refused(
-                f"Cannot start {command[0]} ({error.strerror}).{advice}", reason=Reason.VERSION_UNSUPPORTED
-            ) from None
+        await in_thread(self.stop)
+        chosen = await self.configure(extensions)
+        arguments = [word for name, value in chosen.items() for word in ("-c", f"{name}={value}")]
+        command, options = self._prepare(self.program("postgres"), arguments)
+        self.log_lines.clear()
+        self._process = start_program(*command, **options)
+        self._log_reader = threading.Thread(target=self._read_log, args=[self._process.stdout], daemon=True)
+        self._log_reader.start()
 
     def check_running(self) -> None:
-        """Raise Corrupt (RestoreFailed), with PostgreSQL's error message, if the server has exited."""
+        """Raise ServerExitedError (RestoreFailed), with PostgreSQL's error message, if the server has exited."""
         if self._process is None or self._process.poll() is not None:
-            raise Corrupt(
-                f"PostgreSQL failed to start on the restored data: {self.complaint()}", reason=Reason.RESTORE_FAILED
-            )
-
-    async def _answers(self) -> bool:
-        try:
-            async with self.server.session("postgres", name="matriarch drill") as session:
-                return await session.fetchval("SELECT pg_catalog.pg_is_in_recovery()") is False
-        except (MatriarchError, OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
-            return False
+            raise self._exit_error("start on the restored data")
 
     def complaint(self) -> str:
-        try:
-            with (self.folder / "log").open("rb") as file:
-                file.seek(max(0, file.seek(0, os.SEEK_END) - _LOG_END))
-                return last_log_error(file.read().decode(errors="replace"))
-        except OSError:
-            return "no log available"
+        return last_log_error("\n".join(self.log_lines))
+
+    async def shut_down(self) -> None:
+        """Stop the server with a checkpoint. The caller must set a timeout. Raises ServerExitedError."""
+        assert self._process is not None
+        self._process.send_signal(signal.SIGINT)
+        while self._process.poll() is None:  # noqa: ASYNC110 - Popen has no event
+            await asyncio.sleep(_POLL)
+        if self._process.returncode != 0:
+            raise self._exit_error("shut down")
 
     def stop(self) -> None:
-        """Stop the server and any running tool, and prevent later starts. Blocks until they have exited.
+        """Stop the server in immediate mode, which flushes nothing. Blocks until it has exited and its log is read."""
+        if self._process is None or self._log_reader is None:
+            return
+        for number in (signal.SIGQUIT, signal.SIGKILL):
+            self._process.send_signal(number)  # This does nothing once it has exited.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(STOP_WITHIN)
+        self._log_reader.join(timeout=2)
 
-        Nothing is flushed, because the data is discarded. Later starts must be prevented because a cancelled task can
-        leave behind a thread that is about to start a tool.
-        """
-        with self._starting:
-            self._stopped = True
-            working, process, self._process = self._working, self._process, None
-        if working is not None:
-            _end_group(working)
-        if process is not None:
-            _quit(process)
+    async def _start(self, extensions: Mapping[str, Collection[str]]) -> None:
+        await self.launch(extensions)
+        while not self._is_ready():
+            self.check_running()
+            await asyncio.sleep(_POLL)
 
-    def _tool(self, name: str, arguments: list[str], major: int | None) -> str:
-        program = find_tool(name, major)
-        with self._starting:
-            if self._stopped:
-                raise Unavailable("The drill was stopped.", reason=Reason.CANCELLED)
-            self._working = process = self._spawn([program, *arguments], subprocess.PIPE)
+    def _is_ready(self) -> bool:
+        """Return whether postmaster.pid reports "ready". Without hot standby, that happens only when recovery ends."""
         try:
-            output, complaint = process.communicate(timeout=_TOOL_WITHIN)
-        except subprocess.TimeoutExpired:
-            _end_group(process)
-            process.communicate()
-            raise Unavailable(
-                f"{name} did not finish within {_TOOL_WITHIN:.0f} s.", reason=Reason.TARGET_UNAVAILABLE
-            ) from None
-        finally:
-            self._working = None
-        if process.returncode != 0:
-            text = " ".join((complaint or output).split())[-300:]
-            raise Unavailable(f"{name} failed on the temporary server: {text}", reason=Reason.TARGET_UNAVAILABLE)
-        return output
+            lines = (self.data / "postmaster.pid").read_bytes().splitlines()
+        except FileNotFoundError:
+            return False
+        return len(lines) >= 8 and lines[7].strip() == b"ready"
+
+    def _prepare(self, program: str, arguments: Iterable[str]) -> tuple[list[str], dict[str, Any]]:
+        """Give the files to the server's account, and return the command and the options for `start_program`."""
+        command, options = [program, "-D", str(self.data), *arguments], {"env": {"HOME": str(self.folder)}}
+        if self.account is None:
+            return command, options
+        try:
+            self.account.own(self.folder)
+            self.account.own(self.sockets)
+        except OSError as error:
+            raise cannot_start(program, error, self.account.uid) from None
+        command = [word.replace(str(self.folder), str(self.account.folder)) for word in command]
+        return command, options | self.account.process_options
+
+    def _read_log(self, pipe: IO[str]) -> None:
+        with pipe:
+            for line in map(str.rstrip, pipe):
+                self.log_lines.append(line)
+                if self.forwards_log:
+                    log.info("postgres: %s", line)
+
+    def _exit_error(self, action: str) -> ServerExitedError:
+        self.stop()
+        return ServerExitedError(f"PostgreSQL failed to {action}: {self.complaint()}", reason=Reason.RESTORE_FAILED)
 
 
 @contextlib.asynccontextmanager
-async def temporary_server(parent: Path | None) -> AsyncIterator[TemporaryServer]:
-    """Yield a server without data. On exit it is stopped and deleted, also if the task is cancelled meanwhile."""
+async def temporary_server(parent: Path | None = None, *, data: Path | None = None) -> AsyncIterator[TemporaryServer]:
+    """Yield a server that is not started. On exit it is stopped and deleted, also if the task is cancelled meanwhile.
+
+    A `data` directory belongs to the caller: it stays, and keeps its owner.
+    """
     # As root, TMPDIR may be closed to the server's account, and clients need the socket's real path.
     socket_parent = Path("/tmp") if os.geteuid() == 0 and os.access("/tmp", os.W_OK) else None  # noqa: S108
     async with temporary_folder(parent) as folder, temporary_folder(socket_parent) as sockets:
-        server = TemporaryServer(folder, sockets, find_account(folder))
+        server = TemporaryServer(folder, sockets, data or folder / "data", None if data else find_account(folder))
         try:
             yield server
         finally:
@@ -267,7 +252,7 @@ async def temporary_folder(parent: Path | None) -> AsyncIterator[Path]:
     try:
         yield folder
     finally:
-        await in_thread(lambda: _remove_folder(folder))
+        await in_thread(lambda: remove_folder(folder))
 
 
 def _create_folder(parent: Path | None) -> Path:
@@ -282,25 +267,9 @@ def _create_folder(parent: Path | None) -> Path:
         ) from None
 
 
-def _remove_folder(folder: Path) -> None:
+def remove_folder(folder: Path) -> None:
     for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
         shutil.rmtree(folder, ignore_errors=True)
         if not folder.exists():
             return
         time.sleep(0.2)
-
-
-def _quit(postmaster: subprocess.Popen[str]) -> None:
-    for number in (signal.SIGQUIT, signal.SIGKILL):
-        with contextlib.suppress(ProcessLookupError):
-            postmaster.send_signal(number)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            postmaster.wait(STOP_WITHIN)
-            return
-
-
-def _end_group(process: subprocess.Popen[str]) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    with contextlib.suppress(subprocess.TimeoutExpired):
-        process.wait(STOP_WITHIN)

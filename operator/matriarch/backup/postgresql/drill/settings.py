@@ -1,17 +1,16 @@
-"""Build the PostgreSQL settings for a drill: a private server that ignores the source's configuration. Pure."""
+"""Build the PostgreSQL settings for a temporary server, which ignores the source's configuration. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
 from matriarch.postgres.config.preload import AT_START
-from matriarch.postgres.restore_marker import ORIGINS
 
 PORT = 5432  # Used only in the socket's name. Nothing listens on this TCP port.
 _PREPARED_SPARE = 64  # Headroom for prepared transactions in the WAL, beyond the backup's setting.
 
 
-def settings(socket_folder: str, hba: str, ident: str, prepared: int) -> Mapping[str, str]:
+def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
     """Return the settings for the command line, where they override every file and ALTER SYSTEM.
 
     `prepared` is max_prepared_transactions from pg_control. The server does not start with a lower value.
@@ -22,15 +21,13 @@ def settings(socket_folder: str, hba: str, ident: str, prepared: int) -> Mapping
         "port": str(PORT),
         "unix_socket_directories": socket_folder,
         "unix_socket_permissions": "0700",
-        "hba_file": hba,
-        "ident_file": ident,
         "ssl": "off",
         # Affect nothing outside: no archiving, standbys, subscriptions, or workers and triggers from the source.
         "archive_mode": "off",
         "primary_conninfo": "",
         "synchronous_standby_names": "",
         "max_wal_senders": "0",
-        "max_replication_slots": str(ORIGINS),
+        # An apply worker would add rows from after the recovery target, and the source would never receive them.
         "max_logical_replication_workers": "0",
         "max_worker_processes": "0",  # No extension can start a scheduler or any other background worker.
         "shared_preload_libraries": "",

@@ -6,10 +6,9 @@ from dataclasses import replace
 
 from matriarch.backup.postgresql import interrupted_import, subscriptions
 from matriarch.backup.postgresql.recovery import later_writes
-from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
-from matriarch.backup.postgresql.recovery.volume import RecoveryRequest, describe_recovery, recover
+from matriarch.backup.postgresql.recovery.plan import await_archived
+from matriarch.backup.postgresql.recovery.volume import describe_recovery, plan_task, recover
 from matriarch.common.architecture import restore_warnings
-from matriarch.common.reasons import Reason
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -19,22 +18,10 @@ from matriarch.postgres.lsn import format_lsn
 
 async def run_recovery(job: Job, task: RecoverTask) -> Result:
     """Restore the backup onto an instance's volume and replay WAL up to the recovery target."""
-    request = RecoveryRequest(
-        spec=job.spec,
-        task=task,
-        store=job.store,
-        keys=job.keys,
-        key_folder=job.folder,
-        tracker=job.tracker,
-        stop=job.stop,
-    )
-    done = await recover(request)
+    done = await recover(job, task)
     message = describe_recovery(done, task.moment)
-    return Result(
-        ok=True,
-        task="recover",
-        reason=Reason.COMPLETED,
-        message=message,
+    return job.completed(
+        message,
         recover=done,
         warnings=(
             *restore_warnings(done.backup_architecture),
@@ -55,28 +42,15 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         # After a timeout, the check reports what is missing.
         await_archived(store, job.keys, task.written, job.stop.sleep)
         job.tracker.step("Checking")
-    way = plan_recovery(
-        store,
-        task.backup,
-        job.keys,
-        task.moment,
-        allow_unencrypted=task.allow_unencrypted,
-        manifest_sha256=task.manifest_sha256,
-        written=task.written,
-        pause=job.stop.sleep,
-        check_only=True,
-    )
+    way = plan_task(job, store, task)
     message = f"{way.opened.body.name} and all of its objects are present"
     if way.route is not None:
         message += f", and the archived WAL reaches {format_lsn(way.route.end)} on timeline {way.route.timeline}"
     # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
     backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
     is_chosen = task.backup != "latest" or task.moment.kind != "backup"
-    return Result(
-        ok=True,
-        task="verify",
-        reason=Reason.COMPLETED,
-        message=f"{message}.",
+    return job.completed(
+        f"{message}.",
         backup=backup,
         warnings=(way.choice,) if way.choice else (),
         not_restored="" if is_chosen else later_writes.after_backup(store, way.opened.body),

@@ -97,18 +97,7 @@ def plan_recovery(
         found, choice = choose_backup(store, keys, target, archive or Archive(histories={}, segments={}))
         name = found.body.file
     opened = physical_restore.find(store, name, keys, allow_unencrypted)
-    if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
-        raise Corrupt(
-            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
-            "or rolled back.",
-            reason=Reason.MANIFEST_CORRUPT,
-        )
-    if opened.body.suspect:
-        raise Refused(
-            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup; choose "
-            "another backup.",
-            reason=Reason.SUSPECT,
-        )
+    require_sound(opened, manifest_sha256)
     _same_version(opened, check_only=check_only)
     unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
@@ -133,6 +122,22 @@ def plan_recovery(
         choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
     return RecoveryPlan(opened, target, archive, way, choice, whole, may_end_early)
+
+
+def require_sound(opened: OpenedManifest, manifest_sha256: str | None) -> None:
+    """Raise unless the manifest is the expected one, and no page failed its checksum."""
+    if manifest_sha256 is not None and opened.manifest.sha256 != manifest_sha256:
+        raise Corrupt(
+            f"The manifest of {opened.body.name} has changed since the backup was made; the store was altered "
+            "or rolled back.",
+            reason=Reason.MANIFEST_CORRUPT,
+        )
+    if opened.body.suspect:
+        raise Refused(
+            f"{opened.body.name} is Suspect: pages failed checksum verification during the backup; choose "
+            "another backup.",
+            reason=Reason.SUSPECT,
+        )
 
 
 def _is_behind(way: Route, source: Written, archive: Archive) -> bool:

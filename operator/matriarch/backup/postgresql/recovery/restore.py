@@ -27,6 +27,7 @@ from matriarch.backup.postgresql.recovery.unpacking import merge_chain, read_pac
 from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.files import fsync
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.workers import work
@@ -194,9 +195,7 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
     if not request.temporary:
         _sync(root, contents, request.stop)
     (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)
-    _sync_path(root / "global")
-    _sync_path(root)
-    _sync_path(root.parent)
+    fsync(root / "global", root, root.parent)
 
 
 def _restore_metadata(root: Path, contents: FileMap) -> None:
@@ -224,13 +223,5 @@ def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
     )
     # Each fsync flushes the disk's cache, and one flush serves several concurrent calls. The names are passed lazily,
     # because a future for each of many files would need more memory than the whole map.
-    work(names, SYNCING, lambda: lambda _, name: _sync_path(root / name), stop)
-    _sync_path(root)
-
-
-def _sync_path(path: Path) -> None:
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+    work(names, SYNCING, lambda: lambda _, name: fsync(root / name), stop)
+    fsync(root)

@@ -12,11 +12,11 @@ not use this module, because the agent configures them.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery.settings import lines
+from matriarch.common.files import fsync
 from matriarch.postgres.restore_marker import ORIGINS
 
 _BEGIN = """
@@ -86,5 +86,4 @@ def write_local_hba(root: Path) -> None:
     rules.write_text(_HBA, encoding="utf-8")
     for path in (rules, before):
         if path.exists():
-            with path.open("rb") as file:
-                os.fsync(file.fileno())
+            fsync(path)

@@ -15,88 +15,65 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import shutil
-import subprocess
-import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
+from matriarch.backup.postgresql.drill.recovered import PlanFetcher, RecoverySource, restore_files, retarget_to_end
+from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.recovery import later_writes, system_identifier
-from matriarch.backup.postgresql.recovery import restore as physical_restore
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
-from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed, replay, restore_command, serving_wal
-from matriarch.backup.postgresql.recovery.settings import settings
-from matriarch.backup.postgresql.subprocesses import data_major, find_tool
-from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed, replay
 from matriarch.common.architecture import node_architecture
-from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.files import fsync
 from matriarch.common.jsonclass import decode, encode
-from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.result import RecoverResult
-from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
-from matriarch.postgres.controldata import ControlData, parse_controldata
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.restore_marker import MARK, RESTORED, restored_by
 from matriarch.postgres.volume_lock import VolumeLock
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import timestamp
-from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 
 _LOCK_WAIT = 120.0  # Seconds. A previous run may still be exiting.
-_AUTO_CONF = "postgresql.auto.conf"
+_PREFETCH = 16  # WAL segments
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveryRequest:
-    """The inputs of a recovery. `key_folder` is the directory that holds the key files named in `spec`."""
-
-    spec: JobSpec
-    task: RecoverTask
-    store: Store
-    keys: tuple[Kek, ...]
-    key_folder: str
-    tracker: ProgressTracker = field(default_factory=ProgressTracker)
-    stop: StopFlag = field(default_factory=StopFlag)
-
-    @property
-    def volume(self) -> Path:
-        return Path(self.task.volume)
-
-    @property
-    def pgdata(self) -> Path:
-        """Return the path of the current data directory, which may not exist yet."""
-        return self.volume / "pgdata"
-
-    @property
-    def made(self) -> Path:
-        """Return the path at which the recovered data directory appears."""
-        return self.pgdata.with_name(f"pgdata.{RESTORED}{self.task.restore_id}") if self.task.replaces else self.pgdata
+def _destination(task: RecoverTask) -> Path:
+    """Return the path at which the recovered data directory appears."""
+    return Path(task.volume, f"pgdata.{RESTORED}{task.restore_id}" if task.replaces else "pgdata")
 
 
-async def recover(request: RecoveryRequest) -> RecoverResult:
+async def recover(job: Job, task: RecoverTask) -> RecoverResult:
     """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
-    async with locked(request.volume):
-        if (done := _done(request)) is not None:
+    source = RecoverySource.of_job(job, task.volume, allow_unencrypted=task.allow_unencrypted)
+    pgdata, new = source.folder / "pgdata", source.folder / "pgdata.new"
+    async with locked(source.folder), temporary_server(data=new) as place:
+        if (done := _done(task)) is not None:
             return done
-        request.tracker.step("Checking")
-        way = await asyncio.to_thread(_make_plan, request)
-        evidence = await asyncio.to_thread(later_writes.find_evidence, request.store) if way.may_end_early else None
-        new = request.pgdata.with_name("pgdata.new")
+        job.tracker.step("Checking")
+        way = await asyncio.to_thread(plan_task, job, job.store, task)
+        evidence = await asyncio.to_thread(later_writes.find_evidence, job.store) if way.may_end_early else None
         await in_thread(lambda: _remove_leftovers(new))
-        await in_thread(lambda: _restore_files(request, way, new))
-        replayed = await _replay(request, way, new)
-        missing = ""
+        await restore_files(source, way, place, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
+        job.tracker.step("Replaying", bytes_total=way.wal)
+        async with PlanFetcher(source, way, place, ahead=_PREFETCH).serving():
+            run = partial(replay, place, job.tracker, own=_is_own(task, way))
+            replayed = await _replay_to_target_or_end(way, new, run)
+        result = replace(await _finish(task, way, place, replayed), reused=job.tracker.reused)
         if evidence is not None and way.archive is not None and way.route is not None:
             missing = later_writes.after_replay(evidence, way.opened.body, way.archive, way.route, replayed.lsn)
-        return await in_thread(lambda: _finish(request, way, new, replayed, missing))
+            result = replace(result, not_restored=missing)
+        await in_thread(lambda: _publish(task, new, result))
+        return result
 
 
 @asynccontextmanager
@@ -117,20 +94,20 @@ async def locked(volume: Path) -> AsyncIterator[None]:
         lock.drop()
 
 
-def _done(request: RecoveryRequest) -> RecoverResult | None:
+def _done(task: RecoverTask) -> RecoverResult | None:
     """Return the result of an earlier run of this Restore, or None.
 
     Raises Refused if a volume that should be empty holds other data. That data is never modified.
     """
     try:
-        text = (request.made / MARK).read_text()
+        text = (_destination(task) / MARK).read_text()
     except FileNotFoundError:
         text = ""
-    if restored_by(text) == request.task.restore_id:
+    if restored_by(text) == task.restore_id:
         return decode(RecoverResult, json.loads(text)["result"])
-    if request.task.replaces:
+    if task.replaces:
         return None
-    other = (request.pgdata, *(request.pgdata.with_name(f"pgdata.{word}") for word in ("ready", "old")))
+    other = (Path(task.volume, name) for name in ("pgdata", "pgdata.ready", "pgdata.old"))
     found = [path for path in other if path.exists()]
     if found:
         raise Refused(
@@ -141,17 +118,18 @@ def _done(request: RecoveryRequest) -> RecoverResult | None:
     return None
 
 
-def _make_plan(request: RecoveryRequest) -> RecoveryPlan:
-    task = request.task
+def plan_task(job: Job, store: Store, task: RecoverTask | VerifyTask) -> RecoveryPlan:
+    assert task.moment is not None
     return plan_recovery(
-        request.store,
+        store,
         task.backup,
-        request.keys,
+        job.keys,
         task.moment,
         allow_unencrypted=task.allow_unencrypted,
         manifest_sha256=task.manifest_sha256,
         written=task.written,
-        pause=request.stop.sleep,
+        pause=job.stop.sleep,
+        check_only=isinstance(task, VerifyTask),
     )
 
 
@@ -160,127 +138,50 @@ def _remove_leftovers(new: Path) -> None:
     try:
         if new.exists():
             shutil.rmtree(new)
-            _sync(new.parent)
+            fsync(new.parent)
     except OSError as error:
         raise Unavailable(
             f"Cannot remove the files of an earlier attempt: {error.strerror}.", reason=Reason.TARGET_UNAVAILABLE
         ) from None
 
 
-def _restore_files(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> None:
-    command = restore_command(_socket(request)) if way.route is not None else None
-    timeline = way.route.timeline if way.route is not None else None
-    physical_restore.restore(
-        physical_restore.PhysicalRestoreRequest(
-            store=request.store,
-            keys=request.keys,
-            backup=way.opened.body.file,
-            directory=new,
-            target=way.target,
-            restore_command=command,
-            timeline=timeline,
-            reuse=request.pgdata if request.task.replaces and request.pgdata.is_dir() else None,
-            allow_unencrypted=request.task.allow_unencrypted,
-            tracker=request.tracker,
-            stop=request.stop,
-        )
-    )
-    # Discard the source's ALTER SYSTEM settings. They apply neither here nor under the agent, which rewrites the file.
-    (new / _AUTO_CONF).write_text(settings(way.target, command, timeline), encoding="utf-8")
-
-
-def _socket(request: RecoveryRequest) -> Path:
-    """Return the path of the WAL fetcher's socket. It must be short and must not be on a volume."""
-    return Path(tempfile.gettempdir()) / f"wal-{request.task.restore_id[:8]}.sock"
-
-
-async def _replay(request: RecoveryRequest, way: RecoveryPlan, new: Path) -> Replayed:
-    tracker, body = request.tracker, way.opened.body
-    assert body.physical is not None
-    begin = parse_lsn(body.physical.start_lsn)
-    floors = (await asyncio.to_thread(_control, new)).critical
-    tracker.step("Replaying", bytes_total=way.wal)
-
-    async def run() -> Replayed:
-        with tempfile.TemporaryDirectory(prefix="pg-") as folder:
-            return await replay(new, Path(folder), floors, begin, tracker, own=_is_own(request, way))
-
-    if way.route is not None:
-        async with serving_wal(_archive(request, new)):
-            return await _replay_to_target_or_end(request.task.moment, way, new, run)
-    return await _replay_to_target_or_end(request.task.moment, way, new, run)
-
-
-def _is_own(request: RecoveryRequest, way: RecoveryPlan) -> bool:
+def _is_own(task: RecoverTask, way: RecoveryPlan) -> bool:
     """Return whether the cluster is being restored to its own earlier data.
 
     Either identity may match, because an in-place Restore changes the system identifier, and deleting and adopting the
     cluster changes its UID.
     """
-    replaced, origin = request.task.replaced, way.opened.body.origin
+    replaced, origin = task.replaced, way.opened.body.origin
     if replaced is None:
         return False
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
-async def _replay_to_target_or_end(
-    moment: RecoveryTarget, way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]
-) -> Replayed:
-    """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent.
-
-    PostgreSQL recognizes a target only from the WAL that follows it, and there may be none. The end of WAL is
-    equivalent in three cases:
-
-    - The target is `immediate` and the server was idle during the backup. No WAL follows the consistency point, so all
-      of that WAL represents the same state.
-    - The target is a time after the last commit, and the archive is known to be complete up to that time.
-    - The target is an LSN after the last record. The plan has already checked that the WAL reaches it.
-
-    The second run uses only the WAL that the first run left in pg_wal, so it ends at the same point. With the archive,
-    it could replay a commit after the target time that was archived in the meantime.
-    """
+async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]) -> Replayed:
+    """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent."""
     try:
         return await run()
     except NotReached:
-        if moment.kind not in ("immediate", "lsn") and way.whole is None:
+        if not retarget_to_end(new, way):
             raise
-    timeline = way.route.timeline if moment.kind != "immediate" and way.route is not None else None
-    await asyncio.to_thread((new / _AUTO_CONF).write_text, settings(LATEST, None, timeline), encoding="utf-8")
     replayed = await run()
     # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.
-    short = moment.kind == "lsn" and way.route is not None and way.route.goes_on_after(replayed.lsn)
+    short = way.target.kind == "lsn" and way.route is not None and way.route.goes_on_after(replayed.lsn)
     if short or (way.whole is not None and replayed.lsn < way.whole):
-        reaches = format_lsn(way.whole) if way.whole is not None else moment.value
+        reaches = format_lsn(way.whole) if way.whole is not None else way.target.value
         raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {moment.value} extend to "
+            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {way.target.value} extend to "
             f"{reaches}: a WAL file in between could not be fetched or is damaged.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
     return replayed
 
 
-def _archive(request: RecoveryRequest, new: Path) -> ArchiveConfig:
-    return ArchiveConfig(
-        cluster=ClusterIdentity(namespace="", name="", uid=""),  # Unused, because nothing is archived.
-        store=request.spec.required_store,
-        pgdata=str(new),
-        keys=request.spec.keys,
-        key_folder=request.key_folder,
-        socket=str(_socket(request)),
-        spool=str(request.volume / "archive-spool"),
-        mode="fetch",
-        max_rate=request.spec.max_rate,
-        parent=os.getpid(),
-    )
-
-
-def _finish(
-    request: RecoveryRequest, way: RecoveryPlan, new: Path, replayed: Replayed, not_restored: str
-) -> RecoverResult:
-    request.tracker.step("Finishing")
-    control, physical = _control(new), way.opened.body.physical
+async def _finish(task: RecoverTask, way: RecoveryPlan, place: TemporaryServer, replayed: Replayed) -> RecoverResult:
+    """Check the stopped server's data, and give it a system identifier of its own."""
+    control, physical = await place.read_control(), way.opened.body.physical
     assert physical is not None
-    if request.task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
+    if task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
         raise Unavailable(
             f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches "
             f"{format_lsn(way.route.end)} on timeline {way.route.timeline}: a WAL file in between could not "
@@ -292,8 +193,8 @@ def _finish(
             f"The recovered data directory is in state {control.state!r} instead of shut down.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
-    system = system_identifier.renew(new, system_identifier.new_identifier())
-    (new / "recovery.signal").unlink(missing_ok=True)
+    system = await in_thread(lambda: system_identifier.renew(place.data, system_identifier.new_identifier()))
+    (place.data / "recovery.signal").unlink(missing_ok=True)
     until = timestamp(way.route.until) if way.route is not None else way.opened.body.finished
     result = RecoverResult(
         backup_name=way.opened.body.file,
@@ -302,50 +203,29 @@ def _finish(
         lsn=format_lsn(replayed.lsn),
         last_commit=timestamp(replayed.last_commit) if replayed.last_commit is not None else None,
         archived_until=until,
-        not_restored=not_restored,
         size=way.opened.body.restored_size,
         wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
-        reused=request.tracker.reused,
         subscriptions=replayed.subscriptions,
         closed_by_import=replayed.closed_by_import,
-        own=_is_own(request, way),
+        own=_is_own(task, way),
         architecture=node_architecture(),
         backup_architecture=way.opened.manifest.architecture,
     )
-    if control.timeline != replayed.timeline or _control(new).timeline != replayed.timeline:
+    if control.timeline != replayed.timeline or (await place.read_control()).timeline != replayed.timeline:
         raise Corrupt(
             f"The recovered data directory is on timeline {control.timeline} instead of {replayed.timeline}.",
             reason=Reason.RESTORE_FAILED,
         )
-    mark = new / MARK
-    mark.write_text(json.dumps({"restore": request.task.restore_id, "result": encode(result)}, sort_keys=True))
-    mark.chmod(0o600)
-    _sync(mark)
-    for folder in (new, new / "global", new / "pg_wal"):
-        _sync(folder)
-    new.rename(request.made)
-    _sync(request.volume)
     return result
 
 
-def _control(pgdata: Path) -> ControlData:
-    done = subprocess.run(
-        [find_tool("pg_controldata", data_major(pgdata)), "-D", str(pgdata)],
-        env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C"},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    return parse_controldata(done.stdout)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+def _publish(task: RecoverTask, new: Path, result: RecoverResult) -> None:
+    mark = new / MARK
+    mark.write_text(json.dumps({"restore": task.restore_id, "result": encode(result)}, sort_keys=True))
+    mark.chmod(0o600)
+    fsync(mark, new, new / "global", new / "pg_wal")
+    new.rename(_destination(task))
+    fsync(new.parent)
 
 
 def describe_recovery(result: RecoverResult, moment: RecoveryTarget) -> str:

@@ -14,7 +14,6 @@ from matriarch.backup.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.backup.postgresql.wal_archive.point_records import expire_records
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
 from matriarch.common.progress import size
-from matriarch.common.reasons import Reason
 from matriarch.decide.backup.wal_retention import ExpiryAction, Step
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
@@ -180,11 +179,4 @@ def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     found = maintain_store(store, job.keys, task, job.spec.cluster.uid)
     if task.sweep and owner is not None and not found.lost:
         catalog.sweep(store, integrity.make_loss_check(store, task.expected))
-    return Result(
-        ok=True,
-        task="tend",
-        reason=Reason.COMPLETED,
-        message=summarize_maintenance(found),
-        tend=found,
-        backups=found.backups,
-    )
+    return job.completed(summarize_maintenance(found), tend=found, backups=found.backups)

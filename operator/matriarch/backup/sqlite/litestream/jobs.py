@@ -29,7 +29,7 @@ def verify(job: Job, task: VerifyTask) -> Result:
     with tempfile.TemporaryDirectory() as scratch:
         done = restore_file(job, task.shipped, Path(scratch, "app.db"), _find_cluster_folder(job.store))
     message = f"The database as of {done.time} is intact."
-    return Result(ok=True, task="verify", reason=Reason.COMPLETED, message=message, shipped=done)
+    return job.completed(message, shipped=done)
 
 
 def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Path | None]:

@@ -34,9 +34,10 @@ async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
 
     monkeypatch.setattr(server.TemporaryServer, "stop", throw_away)
     monkeypatch.setattr(module, "_drill", done)
-    task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0))
+    task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0, allow_unencrypted=False))
+    spec = cast("Any", SimpleNamespace(required_store=None, max_rate=None))
     nothing = cast("Any", None)
-    running = asyncio.ensure_future(module.drill(nothing, task, nothing, (), module.Clock(), StopFlag()))
+    running = asyncio.ensure_future(module.drill(spec, task, nothing, (), module.Clock(), StopFlag()))
     await begun.wait()
     running.cancel()
     with pytest.raises(asyncio.CancelledError):

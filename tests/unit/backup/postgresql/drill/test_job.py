@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import struct
-import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from matriarch.backup.postgresql.drill.physical import _fetcher
-from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill import recovered
+from matriarch.backup.postgresql.drill.programs import ProgramFailedError, run_program
 from matriarch.backup.postgresql.drill.settings import last_log_error, settings
-from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.cli.commands.backups.drill import find_drill_record
-from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import Metrics
 from matriarch.controller.schedule.drill_status import drill_gauges
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.result import Result
+from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
 from matriarch.postgres.config.catalogue_17 import PARAMETERS
 from matriarch.repository import records
@@ -107,30 +103,22 @@ def test_the_task_survives_its_json() -> None:
 
 
 def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    told: list[ArchiveConfig] = []
-
-    def make_vault(config: ArchiveConfig, *_: object) -> None:
-        told.append(config)
-        raise Refused("that is all", reason=Reason.BAD_SPEC)
-
-    monkeypatch.setattr("matriarch.backup.postgresql.drill.physical.open_wal_repository", make_vault)
-    place = TemporaryServer(tmp_path, tmp_path)
-    (place.data / "global").mkdir(parents=True)
-    (place.data / "global" / "pg_control").write_bytes(struct.pack("=Q", 7))
+    options: dict[str, Any] = {}
+    monkeypatch.setattr(recovered, "WalRepository", lambda *_, **given: options.update(given))
     spec = JobSpec(
         task="drill",
         cluster=ClusterIdentity(namespace="prod", name="orders", uid="u"),
-        store=StoreSpec(local=LocalStore(path="/x")),
+        store=StoreSpec(local=LocalStore(path=str(tmp_path))),
         drill=DrillTask(backup="b", method="physical", folder="/d"),
         max_rate=5 << 20,
     )
-    asyncio.run(_fetcher(place, spec, (), StopFlag(), []).fetch("000000010000000000000005"))
-    assert [(config.mode, config.max_rate) for config in told] == [("fetch", 5 << 20)]
+    recovered.RecoverySource.of_job(Job(spec), "/d", allow_unencrypted=True).open_wal(7)
+    assert options["after_get"].rate == 5 << 20
 
 
 def test_every_setting_is_one_of_postgresql_s() -> None:
     known = {row.partition("|")[0] for row in PARAMETERS.splitlines()}
-    assert set(settings("/s", "/h", "/i", 0)) <= known
+    assert set(settings("/s", 0)) <= known
 
 
 @pytest.mark.parametrize(
@@ -197,33 +185,11 @@ def test_a_drill_proves_a_backup_to_retention() -> None:
     assert records.verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
 
 
-def test_a_tool_that_a_stopped_drill_was_about_to_start_does_not_start(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("own", "callers", "error"), [(0.1, 30, ProgramFailedError), (30, 0.1, TimeoutError)])
+def test_a_program_and_its_children_end_with_a_timeout_or_a_cancellation(
+    tmp_path: Path, own: float, callers: float, error: type[Exception]
 ) -> None:
-    """The thread that starts it outlives the task that was cancelled."""
-    looked, go = threading.Event(), threading.Event()
-    program = tmp_path / "initdb"
-    program.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
-    program.chmod(0o755)
-
-    def find(*_: object) -> str:
-        looked.set()
-        assert go.wait(10)
-        return str(program)
-
-    monkeypatch.setattr("matriarch.backup.postgresql.drill.server.find_tool", find)
-    place = TemporaryServer(tmp_path / "drill", tmp_path / "sockets")
-
-    async def run() -> None:
-        work = asyncio.ensure_future(place.create())
-        await asyncio.to_thread(looked.wait, 10)
-        work.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await work
-        stopping = asyncio.ensure_future(asyncio.to_thread(place.stop))
-        await asyncio.sleep(0.1)
-        go.set()
-        await stopping
-
-    asyncio.run(run())  # waits for its threads
+    program = run_program("sh", "-c", "(sleep 10; touch ran) & wait", cwd=tmp_path, timeout=own)
+    with pytest.raises(error):
+        asyncio.run(asyncio.wait_for(program, callers))  # also waits for the thread that reads the output
     assert not (tmp_path / "ran").exists()
