@@ -93,7 +93,8 @@ class PostgresExpiringTable:
         target, activity = self.target, f"Looking for expired rows in {self.cleanup.label}"
         await self.pace.proceed(activity)
         ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, [target.oid])
-        step = max(1, ROWS_PER_SCAN // ROWS_PER_PAGE // partitions)  # A range covers these pages of every partition.
+        # A range covers these pages of every partition. A table that was just dropped has none.
+        step = max(1, ROWS_PER_SCAN // ROWS_PER_PAGE // (partitions or 1))
         query = f"""
             SELECT CASE WHEN {target.expired} THEN {RowState.EXPIRED}
                         WHEN {target.placeholder} THEN {RowState.PLACEHOLDER}

@@ -41,8 +41,8 @@ from matriarch.sql.application import (
 )
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import CONNECT_TIMEOUT, Server, Session
+from matriarch.sql.sessions import DRIVER_ERRORS
 
-_SERVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 _NO_IDLE_TIMEOUT = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'"
 
 
@@ -72,7 +72,7 @@ async def move_database(
         move = _Move(source, server, session, sessions, check, options, findings, tracker)
         try:
             return await move.run(_schema(server))
-        except _SERVER_ERRORS as error:
+        except DRIVER_ERRORS as error:
             raise _explain(error, server) from None
 
 
@@ -82,7 +82,7 @@ async def target_has_rows(server: Server) -> bool:
     try:
         tables = await target.read_tables(session, _schema(server))
         return any([await target.has_rows(session, table) for table in tables if table.name not in HISTORY_TABLES])
-    except _SERVER_ERRORS as error:
+    except DRIVER_ERRORS as error:
         raise _explain(error, server) from None
     finally:
         session.terminate()

@@ -79,11 +79,6 @@ def parse_history(timeline: int, text: str) -> tuple[Switch, ...]:
     return line_of
 
 
-def render_history(line_of: Iterable[Switch]) -> str:
-    """Render the switches as a PostgreSQL history file."""
-    return "".join(f"{s.parent}\t{format_lsn(s.lsn)}\tpromoted\n" for s in line_of)
-
-
 def canonical(position: WalPosition, line_of: Iterable[Switch]) -> WalPosition:
     """Return `position` with the timeline that its last byte of WAL actually belongs to.
 

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import (
     TOMBSTONE,
     Switch,
@@ -16,7 +17,6 @@ from matriarch.postgres.timeline import (
     history_file,
     history_number,
     parse_history,
-    render_history,
     tombstones_needed,
     tombstones_to_prune,
 )
@@ -28,7 +28,8 @@ LINE = (Switch(2, 1, A), Switch(5, 2, B))  # 1 until A, 2 until B, then 5
 def test_a_history_as_postgresql_writes_it() -> None:
     text = "1\t0/3000000\tno recovery target specified\n\n2\t0/5000000\tno recovery target specified\n"
     assert parse_history(5, text) == LINE
-    assert parse_history(5, render_history(LINE)) == LINE
+    text = "".join(f"{switch.parent}\t{format_lsn(switch.lsn)}\tpromoted\n" for switch in LINE)
+    assert parse_history(5, text) == LINE
 
 
 def test_a_tombstone_has_no_line() -> None:

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import get_args
 
 from matriarch.common.errors import MatriarchError
@@ -26,6 +26,8 @@ from matriarch.insights.postgresql.statements import Statement, keywords, name_q
 from matriarch.insights.postgresql.statistics import MAX_DATABASES, list_databases, transaction
 from matriarch.insights.postgresql.workload import Workload, read_workload
 from matriarch.insights.redact import is_query
+from matriarch.insights.shorten import shorten_all
+from matriarch.reports.activity import ListedQuery, QueryList
 from matriarch.reports.insights import CheckArea, Finding, QueryStats, Report, SkippedCheck
 
 PLANNING_SECONDS = 15
@@ -200,3 +202,15 @@ def query_stats(workload: Workload) -> tuple[QueryStats, ...]:
         for one in workload.statements[:MAX_QUERIES]
         if one.recent.calls
     )
+
+
+async def list_queries(server: Server, store: HistoryStore, now: float, seconds: int) -> QueryList:
+    """List the most expensive statements of a period. Unlike a report, this plans nothing."""
+    async with transaction(server.connect, server.statistics_database) as connection:
+        workload = await read_workload(connection, server, store, now, seconds)
+    stats = query_stats(workload)
+    whole_texts = {(each.database, each.id): each.text for each in workload.statements}
+    summaries = shorten_all([whole_texts[each.database, each.id] for each in stats])
+    queries = (ListedQuery(**asdict(each), summary=text or None) for each, text in zip(stats, summaries, strict=True))
+    notes = (*workload.notes, *(check.note for check in workload.skipped if check.area == "queries"))
+    return QueryList(now, workload.window_seconds, tuple(queries), notes)

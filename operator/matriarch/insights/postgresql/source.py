@@ -128,7 +128,7 @@ class PostgresSource:
         return await inspect(self._server, topic)
 
     async def queries(self, seconds: int) -> QueryList:
-        from matriarch.insights.postgresql.query_list import list_queries
+        from matriarch.insights.postgresql.report import list_queries
 
         return await list_queries(self._server, self.store, self._clock(), seconds)
 

@@ -42,6 +42,7 @@ from matriarch.sql.server import (
     Server,
     Session,
 )
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.sql.user_objects import USER_SCHEMA
 
 if TYPE_CHECKING:
@@ -49,7 +50,6 @@ if TYPE_CHECKING:
 
 ADVISORY_LOCK = 72707369  # Prisma's key, so that its deploys and ours exclude each other
 
-_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
 _REASONS = {
     "55P03": MigrationReason.LOCK_TIMEOUT,
     "40P01": MigrationReason.LOCK_TIMEOUT,
@@ -128,7 +128,7 @@ async def open_postgresql(url: str, *, create: bool) -> AsyncIterator[PostgresDa
                 raise
         yield PostgresDatabase(session, schema, f"database {name} at {server.address}", is_pooled=is_pooled)
     finally:
-        with contextlib.suppress(*_ERRORS):
+        with contextlib.suppress(*DRIVER_ERRORS):
             await session.close(timeout=5)  # This also cancels a running statement.
 
 
@@ -146,7 +146,7 @@ async def _create_database(server: Server, name: str) -> None:
             await session.execute(f"CREATE DATABASE {quote(name)}")
         except (asyncpg.DuplicateDatabaseError, asyncpg.UniqueViolationError):
             pass  # Another deploy has just created it.
-        except _ERRORS as error:
+        except DRIVER_ERRORS as error:
             raise NoDatabase(
                 f"There is no database {name} at {server.address}, and creating it failed: {safe_error_text(error)}. "
                 "Check the URL, or create the database.",
@@ -184,7 +184,7 @@ class PostgresDatabase:
         try:
             yield
         finally:
-            with contextlib.suppress(*_ERRORS):
+            with contextlib.suppress(*DRIVER_ERRORS):
                 await self._session.execute(f"SELECT pg_advisory_unlock({ADVISORY_LOCK})", timeout=5)
 
     async def _configure(self, timeouts: Timeouts) -> None:
@@ -273,8 +273,8 @@ class PostgresDatabase:
                     await session.repeat_dropped_settings()
                 lock = _documented_lock(step.statements[0]) if observe_locks else None
                 await session.execute(self._save_row(table, make_row()))
-        except (StepError, *_ERRORS) as error:
-            raise await self._abort(_step_error(error, step.statements, uncertain=may_have_committed)) from error
+        except (StepError, *DRIVER_ERRORS) as error:
+            raise await self._abort(step_error(error, step.statements, uncertain=may_have_committed)) from error
         return StepResult(lock)
 
     async def run_guarded(self, step: Step) -> None:
@@ -285,8 +285,8 @@ class PostgresDatabase:
                 try:
                     await self._session.execute(_SEPARATOR.join(statement.text for statement in batch))
                     await self._session.repeat_dropped_settings()
-                except _ERRORS as error:
-                    raise _step_error(error, batch) from error
+                except DRIVER_ERRORS as error:
+                    raise step_error(error, batch) from error
         await guard.finish()
 
     async def _abort(self, error: StepError) -> StepError:
@@ -297,7 +297,7 @@ class PostgresDatabase:
                 await self._session.execute("SELECT lastval()")
         except asyncpg.ObjectNotInPrerequisiteStateError:  # No sequence was used.
             return replace(error)
-        except _ERRORS:
+        except DRIVER_ERRORS:
             if not self._session.is_closed() and self._session.is_in_transaction():
                 self._session.terminate()
         advice = ". Add COMMIT before this statement" if error.needs_commits else ""
@@ -385,7 +385,7 @@ def _is_connection_error(error: Exception) -> bool:
 def _translate_errors() -> Iterator[None]:
     try:
         yield
-    except _ERRORS as error:
+    except DRIVER_ERRORS as error:
         if _is_connection_error(error) or getattr(error, "sqlstate", "") in _REASONS:
             raise Unavailable(
                 f"PostgreSQL did not respond: {safe_error_text(error)}. Try again.",
@@ -398,7 +398,10 @@ def _translate_errors() -> Iterator[None]:
         ) from error
 
 
-def _step_error(error: Exception, statements: Sequence[Statement], *, uncertain: bool = False) -> StepError:
+def step_error(
+    error: Exception, statements: Sequence[Statement] = (), *, line: int | None = None, uncertain: bool = False
+) -> StepError:
+    """Convert an error of the driver. Its line is found in `statements` if they were sent unchanged."""
     if isinstance(error, StepError):
         return error
     if _is_connection_error(error):
@@ -410,7 +413,7 @@ def _step_error(error: Exception, statements: Sequence[Statement], *, uncertain:
             ". To see all rows, a statement must run as the table's owner, inside a transaction, and apart from the "
             "statement that protects the table. A role with BYPASSRLS has none of these limits"
         )
-    line = _error_line(statements, getattr(error, "position", None))
+    line = line or _error_line(statements, getattr(error, "position", None))
     return StepError(_REASONS.get(state, MigrationReason.FAILED), message, line, needs_commits=state in _NEEDS_COMMITS)
 
 

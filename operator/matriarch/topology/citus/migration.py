@@ -17,13 +17,14 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.migrations.drivers.base import Database, StepError, StepResult
-from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postgresql
+from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postgresql, step_error
 from matriarch.migrations.guards.postgresql import ShardedStepGuard
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import Step, block_code
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.citus import backfill
 from matriarch.topology.citus.catalog import read_relations
 from matriarch.topology.citus.defaults import equal_copies
@@ -57,14 +58,7 @@ _RESOLVE = """
 _ANY_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition)"
 _IS_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass($1))"
 
-_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, OSError)
-_REASONS = {
-    "55P03": MigrationReason.LOCK_TIMEOUT,
-    "40P01": MigrationReason.LOCK_TIMEOUT,
-    "57014": MigrationReason.STATEMENT_TIMEOUT,
-    "0A000": MigrationReason.DATABASE_REFUSED,  # feature_not_supported
-    "XX000": MigrationReason.DATABASE_REFUSED,  # Many of Citus's refusals have no code of their own.
-}
+_REFUSALS = ("0A000", "XX000")  # feature_not_supported; many of Citus's refusals have no code of their own
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +97,7 @@ class CitusDatabase(PostgresDatabase):
             await self._session.execute(f"{self._begin}; {SEQUENTIAL}")
             await self._distribute(await read_distribution(self._session, self._members.topology, scan=True))
             await self._session.execute("COMMIT")
-        except (*_ERRORS, Refused) as error:
+        except (*DRIVER_ERRORS, Refused) as error:
             failure = await self._abort(_step_error(error, None))
             message = f"The migrations are applied, but their tables are not distributed. {failure.message}"
             if failure.reason == MigrationReason.DATABASE_REFUSED:
@@ -136,7 +130,7 @@ class CitusDatabase(PostgresDatabase):
                 step = Step(())  # The base class adds the history row to this transaction, and commits it.
             else:
                 await self._allow_unenforced_keys(step.statements[0])
-        except (*_ERRORS, Refused, StepError) as error:
+        except (*DRIVER_ERRORS, Refused, StepError) as error:
             raise await self._abort(_step_error(error, line)) from error
         return await super().run_step(step, table, make_row, observe_locks=observe_locks)
 
@@ -223,14 +217,9 @@ class CitusDatabase(PostgresDatabase):
 
 
 def _step_error(error: Exception, line: int | None) -> StepError:
-    if isinstance(error, StepError):
-        return error
     if isinstance(error, Refused):
         return StepError(MigrationReason.DATABASE_REFUSED, str(error), line)
-    state = getattr(error, "sqlstate", None)
-    if state is None or state.startswith(("08", "57P")):
-        return StepError(MigrationReason.CONNECTION_LOST, safe_error_text(error))
-    message = f"{safe_error_text(error)} (SQLSTATE {state})"
-    return StepError(
-        _REASONS.get(state, MigrationReason.FAILED), message, line, needs_commits=state in ("55P04", "2D000")
-    )
+    failure = step_error(error, line=line)
+    if getattr(error, "sqlstate", None) in _REFUSALS:
+        failure.reason = MigrationReason.DATABASE_REFUSED
+    return failure

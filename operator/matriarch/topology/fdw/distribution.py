@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-import asyncpg
-
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Table
@@ -18,7 +16,7 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.postgres.sql import quote
 from matriarch.sql.rows import hash_rows
 from matriarch.sql.sequences import read_positions, read_sequence_uses, set_positions_sql
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 from matriarch.topology.engine import Members, Obstacle
 from matriarch.topology.fdw import ddl, foreign_keys
 from matriarch.topology.fdw.coordinator import read_catalog
@@ -53,7 +51,7 @@ async def distribute(session: Connection, members: Members, progress: Callable[[
             await step.finish(_DIGEST)
     except UnsupportedError as error:
         raise _refusal(f"{error}.") from error
-    except (asyncpg.PostgresError, asyncpg.InterfaceError, OSError) as error:
+    except DRIVER_ERRORS as error:
         state = getattr(error, "sqlstate", "08")
         if state.startswith(_TEMPORARY_STATES):
             message = f"Sharding the tables was interrupted: {safe_error_text(error)}. Try again."

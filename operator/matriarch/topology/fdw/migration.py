@@ -18,7 +18,7 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.migrations.drivers.base import Database, StepError, StepResult, Table
-from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postgresql
+from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postgresql, step_error
 from matriarch.migrations.guards.postgresql import ShardedStepGuard
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
@@ -26,6 +26,7 @@ from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import Step
 from matriarch.postgres.sql import quote
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
 from matriarch.topology.fdw import migration_rules as rules
@@ -39,13 +40,7 @@ from matriarch.topology.fdw.templates import read_templates, read_unsharded
 
 log = logging.getLogger(__name__)
 
-_ERRORS = (StepError, UnsupportedError, Unavailable, asyncpg.PostgresError, asyncpg.InterfaceError, OSError)
-_TIMEOUTS = {
-    "55P03": MigrationReason.LOCK_TIMEOUT,
-    "40P01": MigrationReason.LOCK_TIMEOUT,
-    "40001": MigrationReason.LOCK_TIMEOUT,
-    "57014": MigrationReason.STATEMENT_TIMEOUT,
-}
+_ERRORS = (StepError, UnsupportedError, Unavailable, *DRIVER_ERRORS)
 _INDEX_CONCURRENTLY = r"(CREATE (UNIQUE )?|DROP )INDEX CONCURRENTLY\b"
 
 
@@ -170,12 +165,9 @@ class ShardedDatabase(PostgresDatabase):
 
 
 def _step_error(error: Exception, line: int | None) -> StepError:
-    if isinstance(error, StepError):
-        return error
     if isinstance(error, UnsupportedError):
         return StepError(MigrationReason.UNSUPPORTED, f"{error}{error.advice}", line)
-    state = getattr(error, "sqlstate", "08")
-    if state.startswith(("08", "57P")):
-        return StepError(MigrationReason.CONNECTION_LOST, safe_error_text(error))
-    reason = _TIMEOUTS.get(state, MigrationReason.FAILED)
-    return StepError(reason, f"{safe_error_text(error)} (SQLSTATE {state})", line, needs_commits=state == "55P04")
+    failure = step_error(error, line=line)
+    if isinstance(error, asyncpg.InvalidTransactionTerminationError):
+        failure.needs_commits = False  # A procedure cannot run outside a transaction here.
+    return failure

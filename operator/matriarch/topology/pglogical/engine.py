@@ -10,6 +10,7 @@ from dataclasses import replace
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Role
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Link, Members, MemberState, Operation, Outcome, Problem
 from matriarch.topology.pglogical import advice, decide, homes, membership, upkeep, writer
@@ -17,7 +18,6 @@ from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.facts import read_writer
 from matriarch.topology.pglogical.lag import measure_lag
 from matriarch.topology.pglogical.links import link_name
-from matriarch.topology.pglogical.pause import SQL_ERRORS
 
 _MEMBER_TIMEOUT = 8.0  # seconds for one task on one member, which must not delay the others
 
@@ -78,7 +78,7 @@ async def _on_each(context: Context, task: Callable[[Context, str], Awaitable[No
         try:
             async with asyncio.timeout(_MEMBER_TIMEOUT):
                 await task(context, name)
-        except (Unavailable, *SQL_ERRORS) as error:
+        except (Unavailable, *DRIVER_ERRORS) as error:
             context.sessions.pop(name, None)
             cause = safe_error_text(error) if str(error) else f"no response within {_MEMBER_TIMEOUT:g} s"
             context.problems.append(Problem("WriterUnavailable", f"Writer {name}: {cause.rstrip('.')}."))
@@ -93,7 +93,7 @@ async def _reporting(context: Context) -> AsyncIterator[None]:
         yield
     except (Refused, Unavailable) as error:
         context.problems.insert(0, Problem(error.reason, str(error), needs_user=isinstance(error, Refused)))
-    except SQL_ERRORS as error:
+    except DRIVER_ERRORS as error:
         context.problems.append(Problem("StepFailed", f"A step failed and is retried: {safe_error_text(error)}"))
 
 

@@ -15,11 +15,11 @@ from dataclasses import replace
 import asyncpg
 
 from matriarch.common.errors import Unavailable
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import next_settings
 from matriarch.topology.pglogical.facts import DEPLOY_LOCK, read_settings
-from matriarch.topology.pglogical.pause import SQL_ERRORS, WRITE_LOCK, drain, stop_writes
+from matriarch.topology.pglogical.pause import WRITE_LOCK, drain, stop_writes
 from matriarch.topology.pglogical.table_rules import TableSettings
 
 _TABLES = """
@@ -67,7 +67,7 @@ async def _excluding_deploys(sessions: Mapping[str, Connection]) -> AsyncIterato
     try:
         yield
     finally:
-        with suppress(*SQL_ERRORS):
+        with suppress(*DRIVER_ERRORS):
             await first.execute("SELECT pg_advisory_unlock_all()")
 
 

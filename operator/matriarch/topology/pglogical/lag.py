@@ -7,9 +7,10 @@ import time
 from contextlib import suppress
 
 from matriarch.common.errors import Unavailable
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.links import link_name
-from matriarch.topology.pglogical.pause import SQL_ERRORS, await_link
+from matriarch.topology.pglogical.pause import await_link
 
 _WAIT = 0.25  # seconds; a longer lag is measured across reconciles
 _MAX_SAMPLES = 500
@@ -28,7 +29,7 @@ async def measure_lag(context: Context) -> dict[str, int]:
     async def measure_source(source: str) -> None:
         for name in (link_name(source, target) for target in context.active):
             if context.writers[source].has_slot(name):
-                with suppress(Unavailable, *SQL_ERRORS):
+                with suppress(Unavailable, *DRIVER_ERRORS):
                     async with asyncio.timeout(3):
                         lags[name] = round(await _measure(context, source, name) * 1000)
 

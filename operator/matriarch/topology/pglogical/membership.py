@@ -6,11 +6,11 @@ import time
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology import stalls
 from matriarch.topology.engine import Operation
 from matriarch.topology.pglogical import decide, join, leave
 from matriarch.topology.pglogical.context import Context
-from matriarch.topology.pglogical.pause import SQL_ERRORS
 
 PATIENCE = 300.0  # seconds without progress
 
@@ -23,7 +23,7 @@ async def change_members(context: Context) -> None:
         before = context.active
         try:
             await _advance(context, operation)
-        except (Refused, Unavailable, *SQL_ERRORS) as error:
+        except (Refused, Unavailable, *DRIVER_ERRORS) as error:
             if not isinstance(error, Refused) and await _seconds_waited(context, operation.subject) < PATIENCE:
                 raise
             await _give_up(context, operation, error)

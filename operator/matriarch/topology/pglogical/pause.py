@@ -18,7 +18,7 @@ import asyncpg
 
 from matriarch.common.errors import Unavailable
 from matriarch.sql.replication import drop_slot
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical import links
 
@@ -30,7 +30,6 @@ SCHEMAS = ("matriarch", "pglogical")
 """The schemas whose tables are not the application's. The view `matriarch.relations` lists those that are."""
 
 WRITE_LOCK = 72707401  # also in sql/writer.sql
-SQL_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
 
 # The server must release the lock of a client whose node has vanished, and keep that of one that is busy elsewhere.
 _KEEP_SESSION = """
@@ -75,7 +74,7 @@ async def stop_writes(sessions: Mapping[str, Connection], *, timeout: float = 3.
         yield
     finally:
         for session in sessions.values():
-            with suppress(*SQL_ERRORS):  # The lock of a lost session is already free.
+            with suppress(*DRIVER_ERRORS):  # The lock of a lost session is already free.
                 await session.execute("SELECT pg_advisory_unlock_all()", timeout=3)
 
 

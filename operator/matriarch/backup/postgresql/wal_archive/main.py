@@ -1,4 +1,4 @@
-"""The archiver process: `python -m matriarch.archive.main`. The agent or a restore starts and restarts it.
+"""The archiver process: `python -m matriarch.archive.main`. The agent starts and restarts it.
 
 It is a separate process and not a thread of the agent, for two reasons. Compression and boto3 hold the GIL for longer
 than a failover can afford. And when memory runs out, the kernel should kill this process instead of the agent or

@@ -23,8 +23,8 @@ from matriarch.migrations.drivers.postgresql import (
     _DEFAULT_SCHEMA,
     _SEPARATOR,
     PostgresDatabase,
-    _step_error,
     _translate_errors,
+    step_error,
 )
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
@@ -34,6 +34,7 @@ from matriarch.migrations.statements import QUALIFIED, Statement
 from matriarch.migrations.steps import Step, block_code
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
+from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.engine import Members
 from matriarch.topology.pglogical import homes
 from matriarch.topology.pglogical.decide import next_settings
@@ -42,7 +43,7 @@ from matriarch.topology.pglogical.migration import rows
 from matriarch.topology.pglogical.migration.judge import TableJudge, without_concurrently
 from matriarch.topology.pglogical.migration.one_writer import SavedStep, WriterDatabase
 from matriarch.topology.pglogical.migration.seeds import Seed, find_seeds
-from matriarch.topology.pglogical.pause import SQL_ERRORS, drain, open_writers, stop_writes
+from matriarch.topology.pglogical.pause import drain, open_writers, stop_writes
 from matriarch.topology.pglogical.table_rules import TableSettings
 from matriarch.topology.pglogical.writer import install
 
@@ -199,8 +200,8 @@ class AllWriters(PostgresDatabase):
                         await writer.end_step()
         except Unavailable as error:
             raise StepError(MigrationReason.LOCK_TIMEOUT, str(error)) from error
-        except (StepError, *SQL_ERRORS) as error:
-            raise await self._abort(_step_error(error, step.statements, uncertain=self._may_have_committed)) from error
+        except (StepError, *DRIVER_ERRORS) as error:
+            raise await self._abort(step_error(error, step.statements, uncertain=self._may_have_committed)) from error
 
     async def _change_rows(self, step: Step, make_record: Callable[[], str]) -> None:
         await self._session.execute(self._begin)

@@ -14,10 +14,10 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.statements import Statement, split_statements
 from matriarch.migrations.steps import Step
 from matriarch.sql.server import Session
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 from matriarch.topology.pglogical.migration import rows
 from matriarch.topology.pglogical.migration.seeds import Seed
-from matriarch.topology.pglogical.pause import SCHEMAS, SQL_ERRORS
+from matriarch.topology.pglogical.pause import SCHEMAS
 
 # Each table's activity changes when a step writes to it or rewrites it.
 _ACTIVITY = """
@@ -121,7 +121,7 @@ class WriterDatabase(PostgresDatabase):
 
     async def end_step(self) -> None:
         """Roll back unless the step has committed, and replicate this session's changes again."""
-        with contextlib.suppress(*SQL_ERRORS):
+        with contextlib.suppress(*DRIVER_ERRORS):
             if self.session.is_in_transaction():
                 await self.session.execute("ROLLBACK")
             await self.session.execute("SELECT matriarch.keep_local(false)")
