@@ -6,6 +6,7 @@ python -m dev.codepal --scale 10 && python -m bench.migrations.rehearsal
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import os
 import re
@@ -34,4 +35,5 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__).parse_args()
     asyncio.run(main())

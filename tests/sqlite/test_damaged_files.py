@@ -149,3 +149,15 @@ def test_the_move_accepts_an_intact_table_with_a_stale_index(project):
     execute(project.database, f"PRAGMA writable_schema = ON; {widen_index}")
     check_for_move(project.database)
     assert not inspect(Reader(project.database, 60), "integrity").healthy
+
+
+def test_a_damaged_index_does_not_displace_the_last_good_backup(project):
+    create(project.database, f"{NOTE}; CREATE INDEX i ON note (body)")
+    good = project.backup().body.id
+    project.database.write_bytes(project.database.read_bytes().replace(b"note 999", b"nose 999", 1))
+    project.backup()
+    assert project.run("expire", "--keep-count", "1").returncode != 0
+    assert "LastGoodBackup" in project.run("delete-backup", good, "--yes").stderr
+    execute(project.database, "REINDEX")
+    project.backup()
+    assert len(project.json("expire", "--keep-count", "1")["deleted"]) == 2

@@ -195,3 +195,8 @@ def test_serve_reports_what_verify_has_found(store, tmp_path):
         data.write_bytes(content)
         assert (run("verify", "--store", str(root), "--backup", backup.id)[0] == 0) == is_intact
         assert asyncio.run(serve(root))[0]["healthy"] == is_intact
+
+
+def test_serve_does_not_count_a_backup_under_another_key(store, tmp_path):
+    add(store, 0, key=Kek.of(os.urandom(32)))
+    assert asyncio.run(serve(tmp_path / "store"))[0]["reason"] == "NoBackup"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from matriarch.backup.postgresql.load import loader
@@ -23,7 +23,6 @@ from matriarch.repository import catalog, failed_checks, lineage, manifest_reade
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek, key_for_slot
-from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.pipeline import check_stored
 from matriarch.repository.stores.base import Store
@@ -64,7 +63,7 @@ def read_all(
     """
     faults: dict[str, str | None] = {}
     for manifest in reversed(known.manifests):
-        read = _read(store, known, manifest, keys, allow_unencrypted, tracker, stop)
+        read = verify_backup(store, known, manifest, keys, allow_unencrypted, tracker, stop)
         if read.fault is not None and store.get(manifest.key) is None:
             continue
         parent = lineage.parent_of(manifest.body)
@@ -74,25 +73,7 @@ def read_all(
         yield read
 
 
-def find_damaged_survivors(
-    store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
-) -> tuple[str, ...]:
-    """Read the full backups that a deletion would leave, until one is intact. Return the IDs of the damaged ones.
-
-    The catalog shows only sizes, so without this a deletion could leave nothing but backups with changed bytes.
-    """
-    known, damaged = catalog.read_catalog(store), list[str]()
-    survivors = [b.manifest for b in inspect_backups(store, known, keys) if b.is_good and b.id not in to_delete]
-    for manifest in sorted(survivors, key=lambda m: m.body.physical is None and not m.body.tables):  # empty ones last
-        if lineage.parent_of(manifest.body) is not None:
-            continue
-        if _read(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop).fault is None:
-            break
-        damaged.append(manifest.body.id)
-    return tuple(damaged)
-
-
-def _read(
+def verify_backup(
     store: Store,
     known: Catalog,
     manifest: Manifest,

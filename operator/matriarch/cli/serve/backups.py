@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.backup.survivors import checked_retention
 from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
@@ -38,6 +39,8 @@ class StoreContents:
     """Newest first."""
     problem: str | None = None
     readable: bool = True
+    has_key: bool = False
+    """Whether `serve` can decrypt. If so, a backup under another key does not count."""
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -45,7 +48,7 @@ class StoreContents:
 
     @property
     def good(self) -> list[Manifest]:
-        return [backup.manifest for backup in self.backups if backup.is_good]
+        return [backup.manifest for backup in self.backups if backup.is_good and (backup.opens or not self.has_key)]
 
 
 class Backups:
@@ -129,7 +132,10 @@ class Backups:
         subject = f"BackupSchedule/{SCHEDULE}"
         transfer.tracker.step("Applying retention")
         try:
-            done = await in_thread(lambda: expire.retain(transfer.store, keys, rules, None))
+            checked = await in_thread(
+                lambda: checked_retention(transfer.store, rules, keys, transfer.tracker, transfer.stop)
+            )
+            done = await in_thread(lambda: expire.retain(transfer.store, keys, checked, None))
         except MatriarchError as error:
             self.operations.record(subject, "RetentionFailed", str(error), warning=True)
             return
@@ -156,7 +162,8 @@ class Backups:
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
         problems = [*(b.problem for b in backups[:1]), *(str(b.error) for b in new.broken), self._wal_gap]
-        return StoreContents(backups, next(filter(None, problems), None))
+        has_key = self._settings.backups.encrypt and any(key.opens for key in self._settings.backups.keys)
+        return StoreContents(backups, next(filter(None, problems), None), has_key=has_key)
 
     def _inspect(self, known: catalog.Catalog) -> tuple[StoredBackup, ...]:
         """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""

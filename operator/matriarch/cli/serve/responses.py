@@ -122,7 +122,7 @@ def backup_health(
     elif failure is not None and (newest is None or failure.started > parse_timestamp(newest.body.finished)):
         reason, message = "LastBackupFailed", failure.message
     elif newest is None:
-        reason, message = "NoBackup", "The store has no backup yet. Take one, or wait for the schedule."
+        reason, message = "NoBackup", "The store has no backup that `serve` can restore. Take one."
     elif is_overdue(contents, policy, now - LATE) and not (attempts and attempts[0].state == "Running"):
         reason, message = "Overdue", f"The newest backup, from {finished(newest)}, is older than the schedule allows."
     else:

@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
 
-from matriarch.backup.postgresql.verify import find_damaged_survivors
+from matriarch.backup.survivors import checked_retention, find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
-from matriarch.common.cancellation import in_thread
-from matriarch.common.progress import size
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.progress import ProgressTracker, size
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
+
+T = TypeVar("T")
 
 
 def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: bool) -> None:
@@ -30,7 +34,7 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
         for body in chosen.values():
             note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
     terminal.confirm(f"Permanently delete the selected backups from {store.address}?", yes=yes)
-    damaged = () if last_good else _damaged_survivors(access, store, tuple(chosen))
+    damaged = () if last_good else _read_survivors(access, partial(find_damaged_survivors, store, tuple(chosen)))
     done = access.call(
         lambda: engine.delete(store, tuple(chosen), keys, allow_last_good=last_good, damaged=damaged),
         "deleting",
@@ -57,10 +61,7 @@ def expire(options: ExpireOptions) -> None:
         usage("--window-days applies only to PostgreSQL's WAL archive. For SQLite, use --keep-days or --keep-count.")
     keys, rules = access.keys, Retention(days=options.keep_days, count=options.keep_count)
     if has_rule and not dry_run:
-        plan = access.call(
-            lambda: engine.plan(store, catalog.read_catalog(store), keys, rules, store.now()), "reading manifests"
-        )
-        rules = replace(rules, unrestorable=_damaged_survivors(access, store, plan.delete) if plan.delete else ())
+        rules = _read_survivors(access, partial(checked_retention, store, rules))
     done = access.call(
         lambda: _retain(store, keys, rules, dry_run=dry_run or not has_rule),
         "applying retention",
@@ -88,8 +89,8 @@ def _open(access: StoreAccess) -> Store:
     return store
 
 
-def _damaged_survivors(access: StoreAccess, store: Store, to_delete: tuple[str, ...]) -> tuple[str, ...]:
-    read = in_thread(lambda: find_damaged_survivors(store, to_delete, access.keys, access.tracker, access.stop))
+def _read_survivors(access: StoreAccess, check: Callable[[tuple[Kek, ...], ProgressTracker, StopFlag], T]) -> T:
+    read = in_thread(lambda: check(access.keys, access.tracker, access.stop))
     return terminal.run(read, line=lambda: f"reading a backup that remains: {access.progress()}", stop=access.stop.set)
 
 
