@@ -22,7 +22,7 @@ from matriarch.agent.ticks import sleep_aligned
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.replica_cluster import token as tokens
-from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.lsn import segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.spec import (
     AzureStore,
@@ -46,7 +46,7 @@ RESTART_DELAY = 3.0
 It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
 that both may share.
 """
-SEGMENT_AGE = 45.0  # seconds, as `archive_timeout`
+FIRST_SWITCH = 5.0  # seconds after a promotion; clients reconnect first
 WARNED_AFTER = 300.0  # seconds
 LAST_WORDS = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
 _LINE = 1 << 16
@@ -61,8 +61,7 @@ class ArchiverProcess:
         self._running_settings: ArchiveSettings | None = None
         self._reloaded_pid: int | None = None
         self._stored_last = ""  # the token of the demotion whose last segment has been archived
-        self._segment, self._segment_since = 0, 0.0  # the current segment's number, and when it was first seen
-        self._is_inherited = False  # whether it began before this member was promoted
+        self._standby_at: float | None = None  # when this member last was a standby, until its first segment switch
 
     async def run(self) -> None:
         """Keep the archiver running and poll its status, until cancelled."""
@@ -95,7 +94,7 @@ class ArchiverProcess:
                     log.debug("cannot get the archiver's status: %s", error)
             if settings is not None:
                 self._wake_checkpointer()
-                await self._finish_inherited_segment()
+                await self._switch_after_promotion()
             await sleep_aligned(pause)
 
     def _warn(self) -> None:
@@ -125,23 +124,20 @@ class ArchiverProcess:
         status = self._instance.postgres.status
         return status.position if status is not None and self._instance.server_role in ("primary", "standby") else None
 
-    async def _finish_inherited_segment(self) -> None:
-        """Switch segments when the previous primary would have done so.
+    async def _switch_after_promotion(self) -> None:
+        """Finish the first segment of a new timeline early.
 
-        A promotion restarts `archive_timeout`, so a series of failovers would keep one segment out of the archive.
+        A promotion restarts `archive_timeout`, so in a series of failovers neither the archive nor the reported
+        recovery window would advance.
         """
-        instance, flushed, now = self._instance, self._flushed(), time.monotonic()
-        if flushed is None:
-            return
-        if (number := flushed.lsn // SEGMENT_SIZE) != self._segment:
-            self._segment, self._segment_since, self._is_inherited = number, now, False
+        instance, now = self._instance, time.monotonic()
         if instance.server_role == "standby":
-            self._is_inherited = True
-        elif self._is_inherited and now - self._segment_since > SEGMENT_AGE and instance.gate.state == "open":
+            self._standby_at = now
+        elif self._standby_at is not None and now - self._standby_at > FIRST_SWITCH and instance.gate.state == "open":
             with contextlib.suppress(MatriarchError):
                 if not instance.volume.space.writes_stopped:
                     await instance.server.quorum.end_segment()
-                self._is_inherited = False
+                self._standby_at = None
 
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
