@@ -197,6 +197,16 @@ def test_serve_reports_what_verify_has_found(store, tmp_path):
         assert asyncio.run(serve(root))[0]["healthy"] == is_intact
 
 
-def test_serve_does_not_count_a_backup_under_another_key(store, tmp_path):
+def test_a_backup_under_another_key_is_not_healthy(store, tmp_path):
     add(store, 0, key=Kek.of(os.urandom(32)))
-    assert asyncio.run(serve(tmp_path / "store"))[0]["reason"] == "NoBackup"
+    assert not asyncio.run(serve(tmp_path / "store"))[0]["healthy"]
+    assert run("doctor", "backups", "--store", str(tmp_path / "store"))[0] == 1
+
+
+def test_backups_warns_of_a_gap_that_may_still_be_filled(store, tmp_path):
+    add(store, 0.1, key=KEY, kind="physical", physical=PHYSICAL)
+    for number in (2, 4):
+        store.put(f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
+    done = CliRunner().invoke(app, ["backups", "--store", str(tmp_path / "store")])
+    assert done.exit_code == 0
+    assert f"00000001{3:016X}" in done.stderr

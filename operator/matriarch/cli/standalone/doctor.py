@@ -17,7 +17,7 @@ from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import check_replication
-from matriarch.cli.standalone.context import parse_store
+from matriarch.cli.standalone.context import parse_store, read_keys
 from matriarch.cli.standalone.insights import open_source, postgresql_server
 from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
@@ -141,7 +141,8 @@ def _read_store(subject: Subject) -> BackupFacts:
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
-        found = restorable(store, (), backups=tuple(inspect_backups(store, known, ())))
+        keys = tuple(key for key in read_keys([]) if key.opens)
+        found = restorable(store, (), backups=tuple(inspect_backups(store, known, keys)))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
     facts, problems = BackupFacts(store=store.address), list[Problem]()
@@ -149,6 +150,8 @@ def _read_store(subject: Subject) -> BackupFacts:
     if found.backups and not found.backups[0].is_good:
         instead = f" The newest good backup is {good.name}." if good is not None else ""
         problems.append(Problem("LastBackupUnrestorable", found.backups[0].problem + instead))
+    if keys and good is not None and good.encryption and not any(b.opens for b in found.backups if b.id == good.id):
+        problems.append(Problem(Reason.WRONG_KEY, f"BACKUP_ENCRYPTION_KEY does not open {good.name}."))
     if known.broken and all(m.body.sequence < known.newest_sequence for m in known.manifests):
         problems.append(Problem("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
     if found.open_gap is not None:

@@ -39,7 +39,8 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
     assert holder is not None
     if archive.error:
         message = (
-            f"{holder.name} cannot archive its WAL: {archive.error} It keeps retrying and discards no WAL, so "
+            f"{holder.name} cannot archive its WAL: {archive.error.rstrip('.')}. "
+            "It keeps retrying and discards no WAL, so "
             f"its volume fills up meanwhile.{_hold_note(facts)}"
         )
         return Condition("ArchivingWal", "False", archive.reason or "StoreUnavailable", message)

@@ -51,6 +51,8 @@ class RecoveryRange:
     """A sentence that names the files missing between `last` and later WAL."""
     gap_start: str | None = None
     """The name of the first segment in that gap."""
+    last_segment: tuple[int, int] | None = None
+    """The timeline and number of the segment that ends at `last`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,12 +160,14 @@ def reach(
     if timeline != base.timeline:
         limit = max(limit, begins[-1][1])  # without WAL of its own, the timeline's first segment is missing
     number, last, last_time = base.stop // SEGMENT_SIZE, base.stop, base.finished
+    last_segment = None
     while number <= limit:
         at = (timeline_at(begins, number), number)
         found = stored.get(at)
         if found is None or at in damaged:
             break
         last, last_time = max(last, (number + 1) * SEGMENT_SIZE), max(last_time, found)
+        last_segment = at
         number += 1
     return RecoveryRange(
         backup=base.id,
@@ -172,6 +176,7 @@ def reach(
         last=last,
         first_time=base.finished,
         last_time=last_time,
+        last_segment=last_segment,
         gap=_gap(number, limit, begins, stored, damaged),
         gap_start=segment_name(timeline_at(begins, number), number * SEGMENT_SIZE) if number <= limit else None,
     )

@@ -76,21 +76,20 @@ def histories(
         return found, unread
     system = system_of(store) if system is None else system
     for stored in files:
-        encrypted = stored.key.endswith(ENCRYPTED)
-        if encrypted and not keys:
-            unread[stored.name.timeline] = Refused("no key was given", reason=Reason.KEY_MISSING)
-            continue
-        repository = WalRepository(
-            store,
-            Keyring(keys if encrypted else (), time.time),
-            system=system,
-            cluster=ClusterIdentity(namespace="", name="", uid=""),
-        )
         try:
-            data = repository.get(stored.name)
+            data = read_file(store, stored, keys, system)
         except (Refused, Corrupt) as error:
             unread[stored.name.timeline] = error
             continue
         if data is not None:
             found[stored.name.timeline] = parse_history(stored.name.timeline, data.decode())
     return found, unread
+
+
+def read_file(store: Store, stored: ArchivedFile, keys: tuple[Kek, ...], system: int) -> bytes | None:
+    """Return the verified content, or None if the file was deleted. Raises Refused, Corrupt or Unavailable."""
+    encrypted = stored.key.endswith(ENCRYPTED)
+    if encrypted and not keys:
+        raise Refused("no key was given", reason=Reason.KEY_MISSING)
+    keyring, cluster = Keyring(keys if encrypted else (), time.time), ClusterIdentity(namespace="", name="", uid="")
+    return WalRepository(store, keyring, system=system, cluster=cluster).get(stored.name)

@@ -1,7 +1,7 @@
 """Gather what a store's physical backups and WAL archive can restore, for decide.restore.recovery_window.
 
-Only the history files of the archive are read. A segment counts as present if it is listed, unless the caller has read
-it and found it damaged.
+Only the history files of the archive and the last segment of each range are read. A segment counts as present if it is
+listed, unless the caller has read it and found it damaged.
 """
 
 from __future__ import annotations
@@ -10,14 +10,23 @@ import contextlib
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import cache
 
 from matriarch.backup.postgresql.verify import system_of
-from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_listing
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_file, read_listing
+from matriarch.backup.postgresql.wal_archive.segment import last_commit
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.base_choice import can_replace, choose, choose_accepting
 from matriarch.decide.restore.pitr import Archive, Route, Target, Written, route
-from matriarch.decide.restore.recovery_window import BaseBackup, RecoveryWindow, Segment, merge_periods, recovery
+from matriarch.decide.restore.recovery_window import (
+    BaseBackup,
+    RecoveryRange,
+    RecoveryWindow,
+    Segment,
+    merge_periods,
+    recovery,
+)
 from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
@@ -58,6 +67,9 @@ class Restorable:
         """A sentence on why the newest archived WAL cannot be restored, or ""."""
         if self.open_gap is not None:
             return condition([self.open_gap]).message
+        newest = max(self.recovery.reaches, key=lambda each: (each.timeline, each.last), default=None)
+        if newest is not None and newest.gap:
+            return f"In the archive, {newest.gap} If the cluster is running, that WAL may still arrive."
         has_base = any(backup.is_good and backup.manifest.body.physical for backup in self.backups)
         return "" if has_base or not self.segments else str(self.gaps)
 
@@ -179,6 +191,25 @@ def restorable(
     why = {s.name.timeline: "it is damaged" for s in listing.files if s.name.kind == "history" and s.key in damaged}
     why |= {timeline: str(error) for timeline, error in unread.items()}
     recoverable = recovery(bases, segments, lines, why, useless)
+    if physical:
+        system = system or int(physical[0].manifest.body.origin.system_identifier)
+        recoverable = replace(recoverable, reaches=_end_at_commits(recoverable.reaches, store, listing, keys, system))
     usable = [base for base in bases if base.id in (good if keys else intact)]  # finding a gap needs no key
     gaps = find_gaps(usable, sound.segments, lines, store.now(), why)
     return Restorable(recoverable, good, len(segments), listing.strange, backups, gaps)
+
+
+def _end_at_commits(
+    ranges: Iterable[RecoveryRange], store: Store, listing: Listing, keys: tuple[Kek, ...], system: int
+) -> tuple[RecoveryRange, ...]:
+    """End each range at its last commit, which precedes the upload by as long as the store was unavailable."""
+    files = {(file.name.timeline, file.name.start // SEGMENT_SIZE): file for file in listing.segment_files}
+
+    @cache
+    def commit_time(segment: tuple[int, int] | None) -> datetime | None:
+        with contextlib.suppress(MatriarchError):  # `verify` reports a segment that cannot be read.
+            if segment is not None and (data := read_file(store, files[segment], keys, system)):
+                return last_commit(data)
+        return None
+
+    return tuple(replace(r, last_time=max(r.first_time, commit_time(r.last_segment) or r.last_time)) for r in ranges)

@@ -7,6 +7,7 @@ when it is too late. The check reads PostgreSQL's XLogLongPageHeaderData.
 from __future__ import annotations
 
 import struct
+from datetime import UTC, datetime, timedelta
 
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
@@ -26,6 +27,9 @@ _LEAST_RECORD = 24  # Bytes of XLogRecord.
 _PAGE = struct.Struct("=4xIQ")  # timeline, address
 _RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
 _SWITCH = (_LEAST_RECORD, 0x40, 0)  # XLOG_SWITCH
+_COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
+_FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
+_EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
 
 
 def check(name: WalName, data: bytes | bytearray, system: int) -> None:
@@ -71,6 +75,26 @@ def finished_length(name: WalName, data: bytes | bytearray) -> int | None:
     records = bytes(data[max(0, last - _LEAST_RECORD) : last]) + data[last + _SHORT_HEADER : length]
     start = -(-len(records.rstrip(b"\0")) // 8) * 8 - _LEAST_RECORD
     return length if start >= 0 and _RECORD.unpack_from(records, start) == _SWITCH else None
+
+
+def last_commit(data: bytes) -> datetime | None:
+    """Return the time of the last commit record that lies wholly in a finished segment."""
+    pages = (
+        data[at + (_SHORT_HEADER if at else _HEADER.size) : at + PAGE_SIZE] for at in range(0, len(data), PAGE_SIZE)
+    )
+    records, end, commit = b"".join(pages), _HEADER.unpack_from(data)[4], None
+    while (start := -(-end // 8) * 8) + _LEAST_RECORD <= len(records):
+        length, info, manager = header = _RECORD.unpack_from(records, start)
+        if header == _SWITCH or length < _LEAST_RECORD or (end := start + length) > len(records):
+            break
+        if (info & 0x70, manager) in _COMMITS:
+            commit = start + _LEAST_RECORD
+    if commit is None:
+        return None
+    while records[commit] < 254:
+        commit += _FIELD_SIZES[records[commit]]
+    (microseconds,) = struct.unpack_from("=q", records, commit + _FIELD_SIZES[records[commit]])
+    return _EPOCH + timedelta(microseconds=microseconds)
 
 
 def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:

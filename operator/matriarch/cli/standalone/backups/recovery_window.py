@@ -30,8 +30,8 @@ def print_recovery(found: Restorable) -> None:
         ]
         show(terminal.table(head, rows))
         note(
-            "FROM is when the backup ended. TO is when the store received the last segment, by the store's "
-            "clock; the last commit in that segment is older by the archiving delay."
+            "FROM is when the backup ended. TO is the last commit in the last segment. If that segment cannot be "
+            "read or has no commit, TO is when the store received it, which is later."
         )
     elif found.segments:
         note(f"There is no physical backup: the archive's {found.segments} segments cannot be restored by themselves.")
@@ -78,7 +78,7 @@ def recovery_json(found: Restorable) -> dict[str, Any]:
             for r in found.recovery.reaches
         ],
         "windows": [{"from": _time(first), "to": _time(last)} for first, last in found.windows],
-        "timesFrom": "the backup's manifest and the store's clock",
+        "timesFrom": "the backup's manifest, and the last commit or else the store's clock",
         "gaps": list(found.recovery.gaps),
         "unreachableTimelines": list(found.recovery.unreachable),
         "notUnderstood": list(found.strange),
