@@ -27,8 +27,8 @@ def reasons() -> Iterator[str]:
 
 
 def _made(node: ast.AST) -> Iterator[str]:
-    if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
-        at = PLACES.get(node.func.id)
+    if isinstance(node, ast.Call) and (name := ast.unparse(node.func)):
+        at = 0 if name.startswith("Verdict.") else PLACES.get(name)
         if at is not None and len(node.args) > at and not isinstance(node.args[at], ast.JoinedStr):
             parts = (p.value for p in ast.walk(node.args[at]) if isinstance(p, ast.Constant))
             yield from (str(p) for p in parts if re.fullmatch(WORD, str(p)))
