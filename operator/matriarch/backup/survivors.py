@@ -16,7 +16,7 @@ from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.progress import ProgressTracker
-from matriarch.repository import catalog, expire, lineage, manifest_reader
+from matriarch.repository import catalog, expire, manifest_reader
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import Manifest
@@ -43,7 +43,7 @@ def find_damaged_survivors(
     known, damaged = catalog.read_catalog(store), list[str]()
     survivors = [b.manifest for b in inspect_backups(store, known, keys) if b.is_good and b.id not in to_delete]
     for manifest in sorted(survivors, key=lambda m: m.body.physical is None and not m.body.tables):  # empty ones last
-        if lineage.parent_of(manifest.body) is not None:
+        if manifest.body.parent is not None:
             continue
         read = verify_backup(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)
         is_readable_file = read.whole and manifest.body.sqlite is not None

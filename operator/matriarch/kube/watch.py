@@ -15,14 +15,13 @@ import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from matriarch.common.backoff import backoff
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import ApiError, Gone, from_answer
 
-if TYPE_CHECKING:
-    from matriarch.kube.client import Kube, Object
+Object = dict[str, Any]
 
 INACTIVITY = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
 _LIFE = 290  # seconds after which the server ends a watch; the next one starts with a list
@@ -33,8 +32,31 @@ _VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 log = logging.getLogger(__name__)
 
 
+class WatchClient(Protocol):
+    """The two API client methods that a watch needs."""
+
+    async def list_with_version(
+        self,
+        kind: str,
+        namespace: str | None,
+        *,
+        labels: Mapping[str, str] | None,
+        name: str | None = None,
+        keep: Callable[[Object], Object | None] | None = None,
+    ) -> tuple[list[Object], str]: ...
+
+    def stream(
+        self, kind: str, namespace: str | None, query: Mapping[str, str], *, inactivity: float
+    ) -> AsyncGenerator[bytes]: ...
+
+
 async def watch_objects(
-    kube: Kube, kind: str, namespace: str | None, *, labels: Mapping[str, str] | None = None, name: str | None = None
+    kube: WatchClient,
+    kind: str,
+    namespace: str | None,
+    *,
+    labels: Mapping[str, str] | None = None,
+    name: str | None = None,
 ) -> AsyncIterator[tuple[str, Object]]:
     """Implement `Kube.watch`."""
     known: dict[tuple[str, str], Object] = {}
@@ -50,7 +72,7 @@ async def watch_objects(
 
 
 async def follow_objects(
-    kube: Kube,
+    kube: WatchClient,
     kind: str,
     namespace: str | None,
     labels: Mapping[str, str],
@@ -74,7 +96,7 @@ async def follow_objects(
 
 
 async def _events(
-    kube: Kube,
+    kube: WatchClient,
     kind: str,
     namespace: str | None,
     selection: Mapping[str, str],

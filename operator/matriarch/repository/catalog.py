@@ -50,6 +50,10 @@ class Catalog:
     broken: tuple[BrokenManifest, ...]
 
     @property
+    def parents(self) -> dict[str, str | None]:
+        return {m.body.id: m.body.parent for m in self.manifests}
+
+    @property
     def newest_sequence(self) -> int:
         """The highest sequence number in use, including those in the keys of broken manifests."""
         used = [m.body.sequence for m in self.manifests]

@@ -39,7 +39,7 @@ class Expired:
 
 def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
     """Collect the retention facts of each backup. `plan_retention` weighs a failed check apart from other defects."""
-    parents = lineage.parents(known)
+    parents = known.parents
     passing = restorable_backups({backup: backup not in rules.unrestorable for backup in parents}, parents)
     facts = []
     for backup in inspect_backups(store, known, keys):
@@ -125,7 +125,7 @@ def retain(
     planned = plan(store, known, keys, rules, now, uid)
     by_id = {m.body.id: m for m in known.manifests}
     deleted = [] if deleted is None else deleted
-    stays, parents = None, lineage.parents(known)
+    stays, parents = None, known.parents
     grace = timedelta(hours=rules.grace_hours)
     expiry = plan_expiry(planned, _expiry_times(store, rules), parents, grace, now, dry_run=rules.dry_run)
     for backup_id in expiry.recall:
@@ -169,7 +169,7 @@ def _expiry_times(store: Store, rules: Retention) -> dict[str, datetime]:
 
 def _unrelated_manifests(known: Catalog, backup_id: str) -> frozenset[str]:
     """Return the keys of manifests that do not have this backup as their parent and need not be read again."""
-    return frozenset(m.key for m in known.manifests if lineage.parent_of(m.body) != backup_id)
+    return frozenset(m.key for m in known.manifests if m.body.parent != backup_id)
 
 
 def delete(
@@ -190,7 +190,7 @@ def delete(
             "No good backup would be left; make a new one first, or explicitly allow deleting the last good backup.",
             reason=Reason.LAST_GOOD_BACKUP,
         )
-    parents = lineage.parents(known)
+    parents = known.parents
     for manifest in known.manifests:
         if manifest.body.id not in chosen and (parent := parents[manifest.body.id]) in chosen:
             raise Refused(

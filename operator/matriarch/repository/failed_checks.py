@@ -18,7 +18,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import chain_of
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck, shows_bad_backup
-from matriarch.repository import catalog, lineage, names
+from matriarch.repository import catalog, names
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.manifest import Manifest
@@ -47,7 +47,7 @@ def read_failures(store: Store, known: Catalog) -> dict[str, FailedCheck]:
     """Return the deepest failed check by backup ID. An incremental backup inherits those of its chain."""
     keys = {entry.key for entry in store.list(catalog.CHECKS)}
     own = {m.body.id: read_failure(store, m) for m in known.manifests if catalog.check_key(m) in keys}
-    parents = lineage.parents(known)
+    parents = known.parents
     found: dict[str, FailedCheck] = {}
     for backup in parents if any(own.values()) else ():
         chain = chain_of(backup, parents)

@@ -12,7 +12,7 @@ from enum import StrEnum
 from functools import cache
 
 from matriarch.decide.backup.chain import chain_of
-from matriarch.repository import catalog, failed_checks, lineage, manifest_reader
+from matriarch.repository import catalog, failed_checks, manifest_reader
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest
@@ -69,7 +69,7 @@ def inspect_backups(
 
     An unavailable store raises Unavailable, because it is no evidence against a backup.
     """
-    keys, parents = tuple(keys), lineage.parents(known)
+    keys, parents = tuple(keys), known.parents
     by_id = {manifest.body.id: manifest for manifest in known.manifests}
     checked = {entry.key for entry in store.list(catalog.CHECKS)} if by_id else set()
 

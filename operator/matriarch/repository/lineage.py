@@ -22,16 +22,6 @@ from matriarch.repository.manifest_body import Body, Lineage
 from matriarch.repository.stores.base import Store
 
 
-def parent_of(body: Body) -> str | None:
-    """Return the ID of the parent backup, or None for a full or logical backup."""
-    own = _lineage(body)
-    return own.parent if own is not None else None
-
-
-def parents(known: Catalog) -> dict[str, str | None]:
-    return {m.body.id: parent_of(m.body) for m in known.manifests}
-
-
 def links(
     store: Store, opened: OpenedManifest, keys: Iterable[Kek], known: catalog.Catalog | None = None
 ) -> Iterator[OpenedManifest]:
@@ -96,7 +86,7 @@ def find_dependent(store: Store, backup: str, seen: Container[str] = ()) -> str 
         if entry.key in seen or (raw := store.get(entry.key)) is None:
             continue
         try:
-            if parent_of(FullManifest.parse(raw, where=entry.key).body) == backup:
+            if FullManifest.parse(raw, where=entry.key).body.parent == backup:
                 return entry.key
         except (Corrupt, Refused):
             return entry.key
@@ -125,4 +115,4 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
 
 def deletion_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:
     """Sort backups for deletion, children before their parents."""
-    return children_first(tuple(ids), parents(known))
+    return children_first(tuple(ids), known.parents)

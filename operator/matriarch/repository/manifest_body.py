@@ -286,6 +286,11 @@ class Body:
         return None if self.directory is None else (self.directory.parts, self.directory.stored_size)
 
     @property
+    def parent(self) -> str | None:
+        """The ID of the parent backup, or None for a full or logical backup."""
+        return self.physical.lineage.parent if self.physical and self.physical.lineage else None
+
+    @property
     def suspect(self) -> bool:
         """Whether pages failed their checksum. Such a backup is kept but never counts as good."""
         return self.physical is not None and self.physical.pages == "suspect"

@@ -29,7 +29,6 @@ REVIEWED = {
     ("backup.postgresql.subprocesses", "fcntl.ioctl"): "FIONREAD is portable",
     ("backup.postgresql.wal_archive.main", "/proc"): "the OOM score is optional",
     ("insights.sqlite.processes", "/proc"): "the list is empty, and a note explains that",
-    ("resources.pod", "/dev/shm"): "a path inside a Pod",
 }
 
 

@@ -19,7 +19,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.workers import work
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.repository import catalog, failed_checks, lineage, manifest_reader, ownership
+from matriarch.repository import catalog, failed_checks, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek, key_for_slot
@@ -66,7 +66,7 @@ def read_all(
         read = verify_backup(store, known, manifest, keys, allow_unencrypted, tracker, stop)
         if read.fault is not None and store.get(manifest.key) is None:
             continue
-        parent = lineage.parent_of(manifest.body)
+        parent = manifest.body.parent
         if read.fault is None and parent is not None and faults.get(parent) is not None:
             read = BackupVerification(manifest, f"it builds on {parent}, which is damaged")
         faults[manifest.body.id] = read.fault

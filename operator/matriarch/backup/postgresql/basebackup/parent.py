@@ -152,7 +152,7 @@ def _why_no_parent(store: Store, known: Catalog, backup: StoredBackup, keys: tup
         return "no key here opens it"
     if not backup.opens and backup.manifest.body.encryption is not None:
         return "no key here opens the backups that it builds on"
-    chain = chain_of(backup.id, lineage.parents(known))
+    chain = chain_of(backup.id, known.parents)
     if any(lineage.is_being_deleted(store, m) for m in known.manifests if m.body.id in chain):
         return "it is being deleted"
     return None

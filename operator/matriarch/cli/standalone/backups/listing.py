@@ -21,7 +21,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
-from matriarch.repository import catalog, failed_checks, lineage, manifest_reader, ownership
+from matriarch.repository import catalog, failed_checks, manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.folders import FolderSummary, summarize
@@ -123,7 +123,7 @@ def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
 
 
 def _type(manifest: Manifest) -> str:
-    return "incremental" if lineage.parent_of(manifest.body) is not None else manifest.body.kind
+    return "incremental" if manifest.body.parent is not None else manifest.body.kind
 
 
 def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
