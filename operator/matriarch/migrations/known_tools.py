@@ -1,0 +1,124 @@
+"""Recognise a project's migration tool, and the commands of the tools that Matriarch can test before a rehearsal."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePath
+from typing import Literal
+
+PRISMA_MIGRATIONS = Path("prisma/migrations")
+_SQL_FOLDERS = ("migrations", "db/migrations", "drizzle", "src/main/resources/db/migration")
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectTool:
+    name: str
+    tool: Literal["prisma", "sql", "command"]
+    migrations: Path | None = None  # relative to the project's folder
+    command: tuple[str, ...] = ()  # runs in the project's folder
+
+
+PRISMA_8 = ProjectTool("Prisma 8", "command", command=("npx", "--no", "prisma", "db", "migrate"))
+
+
+def detect_tool(root: Path) -> ProjectTool | None:
+    """Return how the project in this folder migrates, judging by the names of its files."""
+    if any(root.glob("migrations/*/*/ops.json")):  # After an upgrade, prisma/migrations may still exist.
+        return PRISMA_8
+    if (root / PRISMA_MIGRATIONS).is_dir() or (root / "prisma/schema.prisma").is_file():
+        return ProjectTool("Prisma", "prisma", PRISMA_MIGRATIONS)
+    if any((root / folder / "contract.prisma").is_file() for folder in ("prisma", "src/prisma")):
+        return PRISMA_8
+    if (root / "alembic.ini").is_file():
+        return ProjectTool("Alembic", "command", command=(_python_program(root, "alembic"), "upgrade", "head"))
+    if (root / "manage.py").is_file():
+        python = _python_program(root, "python" if shutil.which("python") else "python3")
+        return ProjectTool("Django", "command", command=(python, "manage.py", "migrate", "--noinput"))
+    for folder in _SQL_FOLDERS:
+        if any((root / folder).rglob("*.sql")):
+            is_prisma = (root / folder / "migration_lock.toml").is_file()
+            return ProjectTool("Prisma" if is_prisma else "SQL", "prisma" if is_prisma else "sql", Path(folder))
+    return None
+
+
+def _python_program(root: Path, name: str) -> str:
+    """Prefer the project's virtual environment, which need not be activated."""
+    paths = (f"{folder}/bin/{name}" for folder in (".venv", "venv"))
+    return next((path for path in paths if os.access(root / path, os.X_OK)), name)
+
+
+@dataclass(frozen=True, slots=True)
+class KnownTool:
+    name: str
+    programs: tuple[str, ...]
+    deploy: tuple[str, ...]  # the subcommand that migrates
+    status: tuple[str, ...]  # one that only reads the history
+    deploy_only: tuple[str, ...]  # options that `status` lacks, and that do not choose the database
+    history_tables: tuple[str, ...]
+    history_column: str  # one that `status` selects
+    sqlite_prefix: str  # what precedes an absolute path in its URLs
+    advice: str  # how to make it use DATABASE_URL
+
+
+KNOWN_TOOLS = (
+    KnownTool(
+        name="Alembic",
+        programs=("alembic",),
+        deploy=("upgrade",),
+        status=("current",),
+        deploy_only=(),
+        history_tables=("alembic_version",),
+        history_column="version_num",
+        sqlite_prefix="sqlite:///",
+        advice='In env.py, add config.set_main_option("sqlalchemy.url", os.environ["DATABASE_URL"].replace("%", "%%"))',
+    ),
+    KnownTool(
+        name="Django",
+        programs=("manage.py", "django-admin", "django"),
+        deploy=("migrate",),
+        status=("showmigrations",),
+        deploy_only=("--noinput", "--no-input", "--fake", "--fake-initial", "--run-syncdb", "--prune"),
+        history_tables=("django_migrations",),
+        history_column="applied",
+        sqlite_prefix="sqlite:///",
+        advice='In the settings, use DATABASES = {"default": dj_database_url.config()}',
+    ),
+    KnownTool(
+        name="Prisma 8",
+        programs=("prisma",),
+        deploy=("db", "migrate"),
+        status=("migration", "status"),
+        deploy_only=("--advance-ref",),
+        history_tables=("prisma_contract.marker", "_prisma_marker"),
+        history_column="core_hash",
+        sqlite_prefix="",
+        advice="In prisma.config.ts, set db.connection to process.env.DATABASE_URL, and leave out --db",
+    ),
+)
+
+
+def recognise_command(command: Sequence[str]) -> tuple[KnownTool, tuple[str, ...]] | None:
+    """Return the command's tool, and the read-only command with the same launcher and options. Pure."""
+    for tool in KNOWN_TOOLS:
+        for start in reversed(range(1, len(command))):
+            end = start + len(tool.deploy)
+            programs = {PurePath(word).name.partition("@")[0] for word in command[:start]}
+            if tuple(command[start:end]) == tool.deploy and not programs.isdisjoint(tool.programs):
+                return tool, (*command[:start], *tool.status, *_shared_options(tool, command[end:]))
+    return None
+
+
+def _shared_options(tool: KnownTool, words: Sequence[str]) -> list[str]:
+    """Keep each option with its value, because it may choose the database. Drop arguments such as `head`."""
+
+    def is_shared(word: str) -> bool:
+        return word.startswith("-") and word.partition("=")[0] not in tool.deploy_only
+
+    return [
+        word
+        for previous, word in zip(("", *words), words, strict=False)
+        if is_shared(word) or (is_shared(previous) and "=" not in previous and not word.startswith("-"))
+    ]
