@@ -50,7 +50,7 @@ def restore(request: RestoreRequest) -> RestoreResult:
     opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
     failed_checks.check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
     check_target(path, task)
-    with _staging_file(path) as (staged, file):
+    with staging_file(path) as (staged, file):
         _fill(request.store, opened, staged, file, request.tracker, request.stop)
         request.stop.check()
         request.tracker.step("Switching")
@@ -156,7 +156,7 @@ def check_target(path: Path, task: RestoreTask) -> None:
 
 
 @contextlib.contextmanager
-def _staging_file(path: Path) -> Iterator[tuple[Path, IO[bytes]]]:
+def staging_file(path: Path) -> Iterator[tuple[Path, IO[bytes]]]:
     """Create a private file beside `path`, and remove those that killed restores left there."""
     prefix = f".{path.name}.restoring-"
     with database.translate_errors(path):

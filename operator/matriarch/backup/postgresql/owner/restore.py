@@ -8,7 +8,7 @@ and compares it with the manifest, so a failure at any point changes nothing.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
 
 import asyncpg
@@ -67,6 +67,17 @@ async def restore_as_owner(
             reason=Reason.PERMISSION_DENIED,
         )
     (database,) = selected
+    name, renamed = database.name, request.task.renamed or {}
+    if name in renamed:
+        name = naming.target_names([name], [name], renamed)[name]
+    return await restore_schemas(request, server, facts, opened, database, name, SchemaRestore)
+
+
+async def restore_schemas(
+    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, database: Database, name: str,
+    steps: Callable[..., SchemaRestore],
+) -> RestoreResult:  # fmt: skip
+    """Run `steps` in one transaction of the database `name`, which is created if it is missing."""
     if database.properties.encoding != "UTF8":
         raise Refused(
             f"{database.name} has the encoding {database.properties.encoding}. Only a superuser can restore a database "
@@ -79,9 +90,6 @@ async def restore_as_owner(
             "provider's restore, or a server of your own.",
             reason=Reason.PERMISSION_DENIED,
         )
-    name, renamed = database.name, request.task.renamed or {}
-    if name in renamed:
-        name = naming.target_names([name], [name], renamed)[name]
     backup = _Backup(request, opened, database)
     contents = await in_thread(backup.check)
     try:
@@ -90,7 +98,7 @@ async def restore_as_owner(
             await target.lock(session)
             transaction = session.transaction()
             await transaction.start()  # After an error, closing the session rolls it back.
-            work = _SchemaRestore(backup, contents, server, facts, session, name, created=created)
+            work = steps(backup, contents, server, facts, session, name, created=created)
             try:
                 result = await await_with_check(work.run(), request.stop.check)
             except BaseException:
@@ -116,7 +124,7 @@ async def _commit(transaction: Transaction) -> None:
     except DRIVER_ERRORS as error:
         raise Unavailable(
             f"The commit of the restore was not confirmed: {safe_error_text(error)}. The database has either all of "
-            "the backup or none of it. Check with `matriarch verify --against URL`.",
+            "the backup or none of it. Check with `matriarch verify --url URL`.",
             reason=Reason.TARGET_UNAVAILABLE,
         ) from error
 
@@ -227,8 +235,10 @@ class _Backup:
         await loader.load(archives.post_data_sql(part) for part in parts if part.kind == "after")
 
 
-class _SchemaRestore:
-    """The steps between BEGIN and COMMIT."""
+class SchemaRestore:
+    """The steps between BEGIN and COMMIT. `copies/postgresql.py` overrides some of them."""
+
+    _loader: Callable[..., SchemaLoader] = SchemaLoader
 
     def __init__(
         self, backup: _Backup, contents: _Contents, server: Server, facts: ServerFacts, session: Session, name: str, *,
@@ -250,7 +260,7 @@ class _SchemaRestore:
         on_target = await application_settings(
             session, [await session.fetchval("SELECT session_user"), properties.owner]
         )
-        loader = SchemaLoader(
+        loader = self._loader(
             session,
             scope,
             settings=settings_for_load(on_target, properties, self._contents.create_section),
@@ -263,9 +273,7 @@ class _SchemaRestore:
         await privileges.reset_object_grants(session, scope.schemas, [o.oid for o in objects if o.kind == "function"])
         if scope.same_database:
             await privileges.reset_schema_grants(session, scope.schemas)
-        self.warnings += await loader.finish(await self._database_statements())
-        restored = await self._compare(scope, set(untouched.values()))
-        await self._report_surroundings(scope)
+        restored = await self._finish(loader, scope, set(untouched.values()))
         self._warn("These tables are no longer published", list(published.difference(await self._names(_PUBLISHED))))
         return RestoreResult(
             backup_id=self._backup.opened.body.id,
@@ -279,6 +287,12 @@ class _SchemaRestore:
             kept_schemas=kept,
             roles_without_password=tuple(sorted(loader.created_roles)),
         )
+
+    async def _finish(self, loader: SchemaLoader, scope: RestoreScope, untouched: set[tuple[str, str]]) -> Database:
+        self.warnings += await loader.finish(await self._database_statements())
+        restored = await self._compare(scope, untouched)
+        await self._report_surroundings(scope)
+        return restored
 
     def _warn(self, title: str, names: list[str]) -> None:
         if names:
