@@ -110,30 +110,23 @@ def rest_api(checkout: Checkout) -> set[str]:
     return found
 
 
-# Collects the help of every command in one process: starting twenty takes too long.
-_HELP_TEXTS = r"""
-import contextlib, io, json, pkgutil, re, sys
-main, texts, pending = pkgutil.resolve_name(sys.argv[1]), {}, ["matriarch"]
-for command in pending:
-    sys.argv = [*command.split(), "--help"]
-    with contextlib.redirect_stdout(io.StringIO()) as output, contextlib.suppress(SystemExit):
-        main()
-    texts[command], _, below = output.getvalue().partition("\nCommands:\n")
-    pending += [f"{command} {name}" for name in re.findall(r"^  (\w[\w-]*)", below, re.MULTILINE)]
-print(json.dumps(texts))
+# Reads the parser, because the help omits aliases.
+_COMMANDS = r"""
+import importlib, sys, typer
+pending = [("matriarch", typer.main.get_command(importlib.import_module(sys.argv[1].partition(":")[0]).app), None)]
+for path, command, parent in pending:
+    context = command.make_context(path, [], parent=parent, resilient_parsing=True)
+    flags = [flag for each in command.get_params(context) for flag in (*each.opts, *each.secondary_opts)]
+    print(path, *(f"{path} {flag}" for flag in flags if flag.startswith("-")), sep="\n")
+    pending += [(f"{path} {name}", child, context) for name, child in getattr(command, "commands", {}).items()]
 """
 
 
 def commands(checkout: Checkout) -> set[str]:
     """Return every command, and every flag after its command."""
-    done = checkout.run([sys.executable, "-P", "-c", _HELP_TEXTS, checkout.scripts()["matriarch"]])
+    done = checkout.run([sys.executable, "-P", "-c", _COMMANDS, checkout.scripts()["matriarch"]])
     assert done.returncode == 0, done.stderr
-    found = set()
-    for command, text in json.loads(done.stdout).items():
-        # The first column of an option's line, as in `-j, --jobs <int>` or `--wait / --no-wait`.
-        columns = re.findall(r"^  (-\S+(?: (?:/ )?-\S+)*)", text.partition("\nOptions:\n")[2], re.MULTILINE)
-        found |= {command, *(f"{command} {flag}" for column in columns for flag in re.findall(r"-[\w-]+", column))}
-    return found
+    return set(done.stdout.splitlines())
 
 
 def console_scripts(checkout: Checkout) -> set[str]:

@@ -1,4 +1,7 @@
-"""The classes of the command tree, which give all commands the same help layout and the same Kubernetes options."""
+"""The classes of the command tree, which give all commands the same help layout and the same Kubernetes options.
+
+An option's first long name is its spelling. Further long names are aliases, which work but are not in the help.
+"""
 
 from __future__ import annotations
 
@@ -10,14 +13,18 @@ import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
+from itertools import takewhile
 from typing import Annotated, Any, get_type_hints
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
+
+_LISTED_FIRST = ("--url", "--store", "--backup", "--to", "--dry-run", "--yes")
+_LISTED_LAST = ("--scratch", "--key-file", "--endpoint", "--namespace", "--context", "--kubeconfig", "--output")
 
 
 class App(typer.Typer):
@@ -68,7 +75,7 @@ class _Callback:
         flat: list[inspect.Parameter] = []
         for each in _parameters(self.function):
             flat += _parameters(each.annotation) if _is_group(each) else [each]
-        return inspect.Signature(sorted(flat, key=lambda each: each.name == "output"))  # The help lists it last.
+        return inspect.Signature(flat)
 
     def __call__(self, **values: Any) -> None:
         for each in _parameters(self.function):
@@ -89,6 +96,12 @@ def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
 
 
 class _Group(TyperGroup):
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Read `help COMMAND…` as `COMMAND… --help`. Options are dropped, since one could take --help as its value."""
+        if args[:1] == ["help"]:
+            args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
+        return super().parse_args(ctx, args)
+
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """List the commands by section, each with the whole first paragraph of its help."""
         width = max(map(len, self.commands))
@@ -110,10 +123,12 @@ class _Command(TyperCommand):
 
     def __init__(self, name: str | None, **settings: Any) -> None:
         super().__init__(name, **settings)
-        names = [parameter.name for parameter in self.params]
-        if "namespace" in names:
-            after = names.index("namespace") + 1
-            self.params[after:after] = _kubeconfig_options()
+        if any(parameter.name == "namespace" for parameter in self.params):
+            self.params += _kubeconfig_options()
+        self.params.sort(key=_position)
+        for parameter in self.params:
+            if isinstance(parameter, TyperOption):
+                parameter.__class__ = _Option  # Typer has no setting for the class of an option.
 
     def invoke(self, ctx: Any) -> Any:
         file, context = ctx.params.pop("kubeconfig", None), ctx.params.pop("kube_context", None)
@@ -126,6 +141,21 @@ class _Command(TyperCommand):
                 return super().invoke(ctx)
         except MatriarchError as error:  # raised outside the main work, for example by a bad store URL or key file
             fail(error)
+
+
+def _position(parameter: Any) -> int:
+    """Order the help: arguments and required options, the common options, the command's own, and the general ones."""
+    if parameter.param_type_name == "argument":
+        return -2
+    order, flag = (*_LISTED_FIRST, "own", *_LISTED_LAST), parameter.opts[0]
+    return order.index(flag) if flag in order else -1 if parameter.required else order.index("own")
+
+
+class _Option(TyperOption):
+    def get_help_record(self, ctx: Any) -> tuple[str, str] | None:
+        shown, aliases = copy.copy(self), [flag for flag in self.opts if flag.startswith("--")][1:]
+        shown.opts = [flag for flag in self.opts if flag not in aliases]
+        return TyperOption.get_help_record(shown, ctx)
 
 
 @functools.cache
