@@ -72,3 +72,20 @@ def test_a_rule_with_a_schema_keeps_the_table_of_the_same_name_on_the_search_pat
     postgresql.create("public.token", "archive.token")
     assert postgresql.clean_up("--cleanup", "archive.token.expires:30d") == 1
     assert (postgresql.ages("public.token"), postgresql.ages("archive.token")) == (AGES, AGES[:-1])
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
+def test_the_units_of_the_move_are_read(request, engine):
+    application, now = request.getfixturevalue(engine), datetime.now(UTC).timestamp()
+    forms = {
+        "julian-days": ("double precision", lambda time: time / 86400 + 2440587.5),
+        "days": ("integer", lambda time: int(time // 86400)),
+        "minutes": ("integer", lambda time: int(time // 60)),
+        "seconds": ("text" if engine == "sqlite" else "bigint", int),
+    }
+    for number, (unit, (column, stored)) in enumerate(forms.items()):
+        rows = ", ".join(f"({age}, {stored(now - age * 3600)})" for age in (-1, 25 if unit == "days" else 1))
+        application.sql(f"CREATE TABLE t{number} (age integer PRIMARY KEY, expires_at {column})")
+        application.sql(f"INSERT INTO t{number} VALUES {rows}, (0, 0)")  # 0 often means "never"
+    application.clean_up(*(f"--cleanup=t{number}.expires_at:unit={unit}" for number, unit in enumerate(forms)))
+    assert [application.ages(f"t{number}") for number in range(len(forms))] == [[-1, 0]] * len(forms)

@@ -54,8 +54,11 @@ class CleanupRule(Model):
     """A column of type timestamp or date, such as Prisma's DateTime, or a Unix time."""
     older_than_days: Annotated[int, Field(ge=0, le=36_500)] | None = None
     """Keeps rows for this many days after their time. Defaults to 0. Set it unless the column's name means expiry."""
-    unit: Literal["seconds", "milliseconds", "microseconds", "nanoseconds"] | None = None
-    """The unit of a Unix time. By default, numbers are kept and reported unless they can only be milliseconds."""
+    unit: (
+        Literal["seconds", "milliseconds", "microseconds", "nanoseconds", "minutes", "hours", "days", "julian-days"]
+        | None
+    ) = None
+    """The unit of numbers. By default, they are kept and reported unless they can only be milliseconds."""
     time_zone: Annotated[str, Field(min_length=1, max_length=64)] | None = None
     """The IANA zone of times without an offset. By default, a row is kept until it has expired in every zone."""
     task: Literal["cleanup", "old-data"] | None = None

@@ -9,38 +9,56 @@ in seconds, and January 1978 in milliseconds.
 from __future__ import annotations
 
 import enum
+import math
+import re
+from fractions import Fraction
 
 NEAR_EPOCH_SECONDS = 10**8  # October 1966 to March 1973
 FIRST_SECOND = -62_135_596_800  # 0001-01-01
 LAST_SECOND = 253_402_387_200  # one day after the year 9999, so that "never" counts in every time zone
+JULIAN_EPOCH = Fraction("2440587.5")
+NUMBER = re.compile(r"[-+]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]{1,3})?")
+"""A number that is stored as text."""
 
 
-class EpochUnit(enum.StrEnum):
+class Unit(enum.StrEnum):
+    DAYS = "days"
+    HOURS = "hours"
+    MINUTES = "minutes"
     SECONDS = "seconds"
     MILLISECONDS = "milliseconds"
     MICROSECONDS = "microseconds"
     NANOSECONDS = "nanoseconds"
+    JULIAN_DAYS = "julian-days"
 
     @property
-    def per_second(self) -> int:
-        return _PER_SECOND[self]
+    def seconds(self) -> Fraction:
+        return _LENGTHS[self]
+
+    def number_at(self, unix_time: float) -> float:
+        """Return the stored form of a time. Units other than Julian days are rounded down to an integer."""
+        count = Fraction(unix_time) / self.seconds
+        return float(count + JULIAN_EPOCH) if self is Unit.JULIAN_DAYS else math.floor(count)
 
 
-_PER_SECOND = dict(zip(EpochUnit, (1, 10**3, 10**6, 10**9), strict=True))
+PER_SECOND = {Unit.SECONDS: 1, Unit.MILLISECONDS: 10**3, Unit.MICROSECONDS: 10**6, Unit.NANOSECONDS: 10**9}
+"""The units that a number's size can suggest."""
+_LONGER = {Unit.MINUTES: 60, Unit.HOURS: 3600, Unit.DAYS: 86_400, Unit.JULIAN_DAYS: 86_400}
+_LENGTHS = {unit: Fraction(_LONGER.get(unit, 1), PER_SECOND.get(unit, 1)) for unit in Unit}
 
 
-def plausible_units(number: float) -> tuple[EpochUnit, ...]:
+def plausible_units(number: float) -> tuple[Unit, ...]:
     """Return the plausible units, the longest first. A small number, such as 0 or a Julian day, has none."""
     return tuple(
         unit
-        for unit, scale in _PER_SECOND.items()
+        for unit, scale in PER_SECOND.items()
         if abs(number) >= NEAR_EPOCH_SECONDS * scale and FIRST_SECOND * scale <= number < LAST_SECOND * scale
     )
 
 
-def unambiguous_range(unit: EpochUnit) -> range:
+def unambiguous_range(unit: Unit) -> range:
     """Return the positive integers for which `unit` is the only plausible unit, for use as bounds in SQL."""
-    scale = unit.per_second
-    start = NEAR_EPOCH_SECONDS if unit is EpochUnit.SECONDS else LAST_SECOND * scale // 1000
-    stop = 2**63 - 1 if unit is EpochUnit.NANOSECONDS else NEAR_EPOCH_SECONDS * scale * 1000
+    scale = PER_SECOND[unit]
+    start = NEAR_EPOCH_SECONDS if unit is Unit.SECONDS else LAST_SECOND * scale // 1000
+    stop = 2**63 - 1 if unit is Unit.NANOSECONDS else NEAR_EPOCH_SECONDS * scale * 1000
     return range(start, stop)

@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeVar
 import apsw
 
 from matriarch.common.errors import Refused
-from matriarch.decide.epoch_units import EpochUnit
+from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cascades import Cascade, Reference, find_cascades
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import Expiry, RowState, classify, plan_expiry
@@ -151,7 +151,7 @@ def find_target(connection: apsw.Connection, cleanup: Cleanup) -> SqliteTarget:
         raise Refused(f"The table {cleanup.table} has no column {cleanup.column}.")
     key = tuple(quote(name) for name, _, position in columns if position) if without_rowid else ("_rowid_",)
     if declared_type == "DATETIME" and "_prisma_migrations" in table_names(connection):  # An Int may hold seconds.
-        expiry = plan_expiry(cleanup, datetime.now(UTC), known_zones=(UTC,), known_unit=EpochUnit.MILLISECONDS)
+        expiry = plan_expiry(cleanup, datetime.now(UTC), known_zones=(UTC,), known_unit=Unit.MILLISECONDS)
     else:
         expiry = plan_expiry(cleanup, datetime.now(UTC))
     return SqliteTarget(cleanup.label, quote(table), quote(cleanup.column), key, expiry)

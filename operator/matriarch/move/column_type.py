@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from zoneinfo import ZoneInfo
 
-from matriarch.move.units import Unit
+from matriarch.decide.epoch_units import Unit
 
 INTEGER_BITS = {"int2": 16, "int4": 32, "int8": 64}
 STRING_TYPES = ("text", "varchar", "bpchar")

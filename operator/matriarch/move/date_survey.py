@@ -6,11 +6,10 @@ import math
 import re
 from collections.abc import Iterator, Sequence
 
-from matriarch.decide.epoch_units import NEAR_EPOCH_SECONDS
+from matriarch.decide.epoch_units import NEAR_EPOCH_SECONDS, Unit
 from matriarch.move import units
 from matriarch.move.column_type import ColumnType
 from matriarch.move.findings import Notice, Problem
-from matriarch.move.units import Unit
 from matriarch.move.values import Value
 
 _OFFSET = re.compile(r":\d\d(\.\d+)? ?(Z|UTC|[-+]\d\d)")

@@ -15,11 +15,12 @@ from functools import lru_cache
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from matriarch.decide.epoch_units import NUMBER, Unit
 from matriarch.move import units
 from matriarch.move.column_type import ColumnType
 from matriarch.move.findings import Problem
-from matriarch.move.units import USUAL_MILLISECONDS, Unit
-from matriarch.move.values import NUMBER, ConversionError, Value, wrong_type
+from matriarch.move.units import USUAL_MILLISECONDS
+from matriarch.move.values import ConversionError, Value, wrong_type
 
 EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - all times in this module are UTC
 

@@ -6,10 +6,11 @@ import re
 from datetime import datetime, timedelta
 from fractions import Fraction
 
+from matriarch.decide.epoch_units import NUMBER
 from matriarch.move import datetimes, units
 from matriarch.move.column_type import ColumnType, ValueRules
 from matriarch.move.findings import Problem
-from matriarch.move.values import NUMBER, ConversionError, Value, to_decimal, to_text
+from matriarch.move.values import ConversionError, Value, to_decimal, to_text
 
 _DAY = 86400
 _MONTH, _YEAR = 30 * _DAY, 360 * _DAY  # as in PostgreSQL's comparison of intervals

@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.epoch_units import Unit
 from matriarch.move.column_type import ValueRules
 from matriarch.move.source import SourceTable
-from matriarch.move.units import Unit
 
 ALL_TABLES = "*"
 

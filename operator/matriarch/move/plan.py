@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.epoch_units import Unit
 from matriarch.move.findings import Findings, Notice, Problem
 from matriarch.move.options import ALL_TABLES, Options
 from matriarch.move.source import Row, Source, SourceTable
 from matriarch.move.target import TargetColumn, TargetTable
-from matriarch.move.units import Unit
 
 HISTORY_TABLES = ("_prisma_migrations", "_matriarch_migrations")
 LITESTREAM_TABLES = ("_litestream_lock", "_litestream_seq")

@@ -7,30 +7,20 @@ same. For example, .NET's ticks are plausible as nanoseconds, and Core Data coun
 
 from __future__ import annotations
 
-import enum
 import re
 from fractions import Fraction
 
-from matriarch.decide.epoch_units import LAST_SECOND, NEAR_EPOCH_SECONDS, EpochUnit, plausible_units, unambiguous_range
+from matriarch.decide.epoch_units import (
+    JULIAN_EPOCH,
+    LAST_SECOND,
+    NEAR_EPOCH_SECONDS,
+    Unit,
+    plausible_units,
+    unambiguous_range,
+)
 from matriarch.move.findings import Problem
 from matriarch.move.values import ConversionError, Value, to_decimal
 
-
-class Unit(enum.StrEnum):
-    DAYS = "days"
-    HOURS = "hours"
-    MINUTES = "minutes"
-    SECONDS = "seconds"
-    MILLISECONDS = "milliseconds"
-    MICROSECONDS = "microseconds"
-    NANOSECONDS = "nanoseconds"
-    JULIAN_DAYS = "julian-days"
-
-
-_SECONDS_PER_UNIT = {Unit.DAYS: Fraction(86400), Unit.HOURS: Fraction(3600), Unit.MINUTES: Fraction(60)} | {
-    Unit(unit): Fraction(1, unit.per_second) for unit in EpochUnit
-}
-_JULIAN_EPOCH = Fraction("2440587.5")
 _YEAR_2100 = 4_102_444_800
 _YEAR_9999 = range(253_370_764_800, LAST_SECOND)  # in seconds; applications use it for "never"
 _PACKED_DIGITS = range(19 * 10**12, 21 * 10**12)  # such as 20240229123456
@@ -38,7 +28,7 @@ _PACKED_DATE = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])(([01
 _JULIAN_DAYS = range(2_415_020, 2_488_070)  # the years 1900 to 2099
 _QUARTER_HOUR = 900_000  # Midnight in every time zone is a multiple of this, in milliseconds.
 
-USUAL_MILLISECONDS = range(unambiguous_range(EpochUnit.MILLISECONDS).start, _PACKED_DIGITS.start)
+USUAL_MILLISECONDS = range(unambiguous_range(Unit.MILLISECONDS).start, _PACKED_DIGITS.start)
 
 
 def to_seconds(value: Value, unit: Unit) -> Fraction:
@@ -46,8 +36,8 @@ def to_seconds(value: Value, unit: Unit) -> Fraction:
     if not number.is_finite():
         raise ConversionError(Problem.OUT_OF_RANGE, "the number is infinite")
     if unit is Unit.JULIAN_DAYS:  # SQLite reads these to the millisecond. The further digits are noise.
-        return round((Fraction(number) - _JULIAN_EPOCH) * 86400, 3)
-    return Fraction(number) * _SECONDS_PER_UNIT[unit]
+        return round((Fraction(number) - JULIAN_EPOCH) * 86400, 3)
+    return Fraction(number) * unit.seconds
 
 
 def suggests_other_unit(number: int) -> bool:
@@ -55,9 +45,9 @@ def suggests_other_unit(number: int) -> bool:
     if number in _YEAR_9999 or number in _PACKED_DIGITS:
         return number % _QUARTER_HOUR != 0
     units = plausible_units(number)
-    if units == (EpochUnit.SECONDS,):
+    if units == (Unit.SECONDS,):
         return abs(number) < _YEAR_2100 and number % _QUARTER_HOUR != 0
-    return bool(units) and EpochUnit.MILLISECONDS not in units
+    return bool(units) and Unit.MILLISECONDS not in units
 
 
 def resembles_calendar_date(number: int) -> bool:
@@ -84,9 +74,9 @@ def shows_milliseconds(number: int, type_name: str) -> bool:
     if resembles_calendar_date(number):
         return False
     units = plausible_units(number)
-    if EpochUnit.MILLISECONDS not in units or number in _YEAR_9999 or number in _PACKED_DIGITS:
+    if Unit.MILLISECONDS not in units or number in _YEAR_9999 or number in _PACKED_DIGITS:
         return False
-    return EpochUnit.MICROSECONDS not in units or number // 1000 in _YEAR_9999
+    return Unit.MICROSECONDS not in units or number // 1000 in _YEAR_9999
 
 
 def unknown_unit(time: float = 0) -> ConversionError:

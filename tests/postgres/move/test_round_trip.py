@@ -17,11 +17,11 @@ from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
 from matriarch.common.progress import ProgressTracker
+from matriarch.decide.epoch_units import Unit
 from matriarch.move.findings import Findings
 from matriarch.move.options import Options
 from matriarch.move.run import Outcome, move_database
 from matriarch.move.source import open_source
-from matriarch.move.units import Unit
 from matriarch.sql.server import Server
 
 pytestmark = pytest.mark.core

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.decide.epoch_units import Unit
 from matriarch.move.column_type import ColumnType, ValueRules
 from matriarch.move.columns import convert_column
 from matriarch.move.conversion import converter_for
 from matriarch.move.findings import Problem
-from matriarch.move.units import Unit
 from matriarch.move.values import ConversionError, InvalidText
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from matriarch.decide.epoch_units import EpochUnit, plausible_units, unambiguous_range
+from matriarch.decide.epoch_units import PER_SECOND, plausible_units, unambiguous_range
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ def test_plausible_units(number, units):
     assert plausible_units(number) == units
 
 
-@pytest.mark.parametrize("unit", EpochUnit)
+@pytest.mark.parametrize("unit", PER_SECOND)
 def test_the_unambiguous_range_agrees(unit):
     numbers = unambiguous_range(unit)
     assert plausible_units(numbers.start) == plausible_units(numbers.stop - 1) == (unit,)

@@ -164,13 +164,16 @@ spec:
                         minimum: 0
                         type: integer
                       unit:
-                        description: The unit of a Unix time. By default, numbers are kept and reported unless they can only
-                          be milliseconds.
+                        description: The unit of numbers. By default, they are kept and reported unless they can only be milliseconds.
                         enum:
                           - seconds
                           - milliseconds
                           - microseconds
                           - nanoseconds
+                          - minutes
+                          - hours
+                          - days
+                          - julian-days
                         type: string
                       timeZone:
                         description: The IANA zone of times without an offset. By default, a row is kept until it has expired

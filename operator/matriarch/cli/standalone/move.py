@@ -18,12 +18,12 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.decide.epoch_units import Unit
 from matriarch.move.findings import Findings
 from matriarch.move.options import Options
 from matriarch.move.run import MoveResult, Outcome, move_database, target_has_rows
 from matriarch.move.schema.create import derive_schema
 from matriarch.move.source import open_source
-from matriarch.move.units import Unit
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
 

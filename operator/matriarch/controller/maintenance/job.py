@@ -15,7 +15,7 @@ from matriarch.controller.jobs.template import job_template
 from matriarch.controller.maintenance.gather import Gathered
 from matriarch.controller.maintenance.monitor import read_free_bytes
 from matriarch.controller.restore.credentials import client_files
-from matriarch.decide.epoch_units import EpochUnit
+from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.tasks import of_kind
 from matriarch.decide.objects import child_metadata, secret_data
@@ -82,7 +82,7 @@ async def _task(env: Env, gathered: Gathered, run: MaintenanceRun) -> MaintainTa
                 schema=rule.table_schema,
                 database=rule.database,
                 task=rule.task or "cleanup",
-                unit=EpochUnit(rule.unit) if rule.unit else None,
+                unit=Unit(rule.unit) if rule.unit else None,
                 time_zone=rule.time_zone,
             )
             for rule in spec.cleanup or ()

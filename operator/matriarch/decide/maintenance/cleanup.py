@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.common.time_columns import PAST_COLUMN, means_expiry
-from matriarch.decide.epoch_units import EpochUnit
+from matriarch.decide.epoch_units import Unit
 
 MAX_DAYS = 36_500
 
@@ -28,7 +28,7 @@ class Cleanup:
     schema: str | None = None  # None: the search path
     database: str | None = None  # None: the application's
     task: str = "cleanup"  # or old-data
-    unit: EpochUnit | None = field(default=None, metadata=LEFT_OUT)  # of numbers
+    unit: Unit | None = field(default=None, metadata=LEFT_OUT)  # of numbers
     time_zone: str | None = field(default=None, metadata=LEFT_OUT)  # of times without an offset
 
     @property
@@ -74,8 +74,8 @@ def parse_cleanup(text: str) -> Cleanup:
     if match[4] is None and re.search(PAST_COLUMN, column):
         example = f"{match.string[: match.end(3)]}:90d{match[5]}"
         raise Refused(f"{text} would delete every row. Add how many days to keep, as in {example}.", reason="BadSpec")
-    if options.get("unit") not in (None, *EpochUnit):
-        raise Refused(f"The unit of {text} must be one of {', '.join(EpochUnit)}.", reason="BadSpec")
+    if options.get("unit") not in (None, *Unit):
+        raise Refused(f"The unit of {text} must be one of {', '.join(Unit)}.", reason="BadSpec")
     if "zone" in options:
         require_zone(options["zone"])
     return Cleanup(
@@ -83,6 +83,6 @@ def parse_cleanup(text: str) -> Cleanup:
         table=table,
         column=column,
         older_than_days=None if match[4] is None else int(match[4]),
-        unit=EpochUnit(options["unit"]) if "unit" in options else None,
+        unit=Unit(options["unit"]) if "unit" in options else None,
         time_zone=options.get("zone"),
     )

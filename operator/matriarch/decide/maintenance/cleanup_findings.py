@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from matriarch.decide.epoch_units import EpochUnit
+from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import RowState
 from matriarch.reports.insights import Finding, Severity
@@ -56,7 +56,7 @@ def ambiguous_rows(cleanup: Cleanup, counts: Counter[RowState]) -> Iterator[Find
     fixes = []
     if counts[RowState.UNKNOWN_UNIT] and cleanup.unit is None:
         option = _option(cleanup, "unit: seconds", ":unit=seconds")
-        fixes.append(f"If the numbers are Unix times, state their unit ({', '.join(EpochUnit)}): {option}.")
+        fixes.append(f"If the numbers are times, state their unit ({', '.join(Unit)}): {option}.")
     elif counts[RowState.UNKNOWN_UNIT]:
         fixes.append(f"Check the unit: as {cleanup.unit}, the numbers are before March 1973 or after the year 9999.")
     if counts[RowState.UNREADABLE]:

@@ -11,9 +11,10 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, tzinfo
+from typing import NamedTuple
 
 from matriarch.common.time_columns import may_mean_duration
-from matriarch.decide.epoch_units import LAST_SECOND, NEAR_EPOCH_SECONDS, EpochUnit, unambiguous_range
+from matriarch.decide.epoch_units import LAST_SECOND, NEAR_EPOCH_SECONDS, NUMBER, PER_SECOND, Unit, unambiguous_range
 from matriarch.decide.maintenance.cleanup import Cleanup, require_zone
 
 _EXTREME_OFFSETS = (timedelta(hours=-12), timedelta(hours=14))
@@ -33,7 +34,7 @@ PLACEHOLDER_PERIODS = (
 _TEXT = re.compile(
     r"""(?P<date>\d{4}-\d\d-\d\d)
     (?:[T\ ]+(?P<time>\d\d:\d\d(?::\d\d(?:\.\d+)?)?)\ *
-       (?:(?P<utc>Z|UTC|GMT) | (?P<offset>[+-]\d\d(?::?\d\d)?)(?:\ [A-Z]{3,5}|\ [+-]\d+)?(?:\ m=[+-][\d.]+)?)?
+       (?:(?P<utc>Z|UTC|GMT) | (?P<offset>[+-]\d\d(?::?\d\d)?)(?:\ [A-Z]{2,6}|\ [+-]\d+)?(?:\ m=[+-][\d.]+)?)?
     )?\ *""",
     re.VERBOSE | re.IGNORECASE | re.ASCII,
 )
@@ -50,18 +51,23 @@ class RowState(enum.IntEnum):
     PLACEHOLDER = enum.auto()
 
 
+class Bounds(NamedTuple):
+    start: float
+    stop: float  # excluded
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expiry:
     cutoff: datetime
     earliest_local: datetime  # the cutoff on the clocks of the possible time zones
     latest_local: datetime
-    expired_numbers: range
-    live_numbers: tuple[range, ...]
+    expired_numbers: Bounds
+    live_numbers: tuple[Bounds, ...]
     durations: tuple[range, ...]  # the exceptions from `expired_numbers`; each range starts at 0 and has a step
 
 
 def plan_expiry(
-    cleanup: Cleanup, now: datetime, *, known_zones: Sequence[tzinfo] = (), known_unit: EpochUnit | None = None
+    cleanup: Cleanup, now: datetime, *, known_zones: Sequence[tzinfo] = (), known_unit: Unit | None = None
 ) -> Expiry:
     """Compute the bounds. What the rule states overrides what is known from the schema. Raises Refused."""
     cutoff, unit = cleanup.cutoff(now), cleanup.unit or known_unit
@@ -71,44 +77,46 @@ def plan_expiry(
     offsets = [time.astimezone(zone).utcoffset() or timedelta() for zone in zones for time in nearby]
     local = [cutoff.replace(tzinfo=None) + offset for offset in offsets or _EXTREME_OFFSETS]
 
-    def first_live(each: EpochUnit) -> int:
-        return int(cutoff.timestamp() * each.per_second)
+    def first_live(each: Unit) -> float:
+        return each.number_at(cutoff.timestamp())
 
     if unit is None:
         # Only milliseconds are recognized. What looks like past seconds or nanoseconds can be a future time with
         # another epoch, as in Apple's Core Data or .NET's ticks.
-        expired = range(unambiguous_range(EpochUnit.MILLISECONDS).start, first_live(EpochUnit.MILLISECONDS))
-        live = [range(first_live(u), unambiguous_range(u).stop) for u in EpochUnit if u is not EpochUnit.SECONDS]
+        expired = Bounds(unambiguous_range(Unit.MILLISECONDS).start, first_live(Unit.MILLISECONDS))
+        live = [Bounds(first_live(u), unambiguous_range(u).stop) for u in PER_SECOND if u is not Unit.SECONDS]
     else:
         # A number that is implausible in this unit is kept: the unit may be wrong, and 0 often means "never".
-        lowest = NEAR_EPOCH_SECONDS * unit.per_second if cleanup.unit else unambiguous_range(unit).start
-        expired = range(lowest, first_live(unit))
-        live = [range(first_live(unit), LAST_SECOND * unit.per_second)]
+        lowest = unit.number_at(NEAR_EPOCH_SECONDS) if cleanup.unit else unambiguous_range(unit).start
+        expired = Bounds(lowest, first_live(unit))
+        live = [Bounds(first_live(unit), unit.number_at(LAST_SECOND))]
     return Expiry(
         cutoff=cutoff,
         earliest_local=min(local),
         latest_local=max(local),
         expired_numbers=expired,
-        live_numbers=(*live, range(first_live(EpochUnit.NANOSECONDS), 2**63)),
-        durations=() if known_unit else _likely_durations(cleanup),
+        live_numbers=(*live, Bounds(first_live(Unit.NANOSECONDS), 2**63)),
+        durations=() if known_unit or unit is Unit.JULIAN_DAYS else _likely_durations(cleanup),
     )
 
 
 def _likely_durations(cleanup: Cleanup) -> tuple[range, ...]:
     """Return the numbers that are round as a duration. A time that was taken from a clock almost never is."""
-    scale = (cleanup.unit or EpochUnit.MILLISECONDS).per_second
+    length = (cleanup.unit or Unit.MILLISECONDS).seconds
     if not may_mean_duration(cleanup.column):
         steps = [] if cleanup.older_than_days else [(year, _YEAR_2001) for year in _YEARS]
     elif cleanup.unit:  # The rule states that this is a Unix time, so a recent midnight is one.
         steps = [(_DAY, _YEAR_2001), *((year, LAST_SECOND) for year in _YEARS)]
     else:  # Round microseconds and nanoseconds end in many zeros.
         steps = [(_HOUR, LAST_SECOND), (10**5, LAST_SECOND)]
-    return tuple(range(0, stop * scale, step * scale) for step, stop in steps)
+    return tuple(range(0, stop // length, step // length) for step, stop in steps)
 
 
 def classify(expiry: Expiry, value: object) -> RowState:
     if value is None:
         return RowState.UNSET
+    if isinstance(value, str) and NUMBER.fullmatch(value):
+        value = int(value) if value.isdecimal() and len(value) < 20 else float(value)
     if isinstance(value, int | float):
         if expiry.expired_numbers.start <= value < expiry.expired_numbers.stop:
             is_duration = any(value < each.stop and value % each.step == 0 for each in expiry.durations)

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from matriarch.decide.epoch_units import NUMBER
 from matriarch.move.column_type import INTEGER_BITS, ColumnType
 from matriarch.move.conversion import converter_for
 from matriarch.move.schema.tokens import parenthesized, tokenize, unquote
 from matriarch.move.schema.type_choice import BIGINT, BOOLEAN, BYTEA, NUMERIC, TEXT, is_well_formed
-from matriarch.move.values import NUMBER, ConversionError, Value
+from matriarch.move.values import ConversionError, Value
 from matriarch.postgres.sql import literal
 
 _UTC_NOW = "CURRENT_TIMESTAMP AT TIME ZONE 'UTC'"

@@ -8,7 +8,7 @@ import pytest
 
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import decode, encode
-from matriarch.decide.epoch_units import EpochUnit
+from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup, parse_cleanup
 from matriarch.decide.maintenance.cleanup_findings import would_empty_table
 from matriarch.decide.maintenance.expiry import RowState, classify, plan_expiry
@@ -19,12 +19,12 @@ NOW = datetime(2026, 6, 3, 6, tzinfo=UTC)
 def test_a_rule_with_every_part():
     rule = parse_cleanup('app."Log".createdAt:90d:zone=Etc/GMT+5:unit=seconds')
     assert rule == Cleanup(
-        schema="app", table="Log", column="createdAt", older_than_days=90, unit=EpochUnit.SECONDS, time_zone="Etc/GMT+5"
+        schema="app", table="Log", column="createdAt", older_than_days=90, unit=Unit.SECONDS, time_zone="Etc/GMT+5"
     )
     assert decode(Cleanup, encode(rule)) == rule
 
 
-@pytest.mark.parametrize("ending", [":unit=days", ":zone=Berlin", ":zone=/etc", ":zone=UTC:zone=UTC", ":UTC", ":-1"])
+@pytest.mark.parametrize("ending", [":unit=weeks", ":zone=Berlin", ":zone=/etc", ":zone=UTC:zone=UTC", ":UTC", ":-1"])
 def test_a_bad_option_is_refused(ending):
     with pytest.raises(Refused):
         parse_cleanup(f"t.expires{ending}")
