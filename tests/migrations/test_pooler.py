@@ -70,3 +70,12 @@ def test_session_mode_works(postgresql: Project, server: Postgres, tools: Path, 
     postgresql.add("1", "CREATE TABLE t ();")
     with pooled(postgresql, server, tools, f"pool_mode = session\ndefault_pool_size = {size}") as project:
         assert len(project.deploy().applied) == 1
+
+
+def test_session_mode_works_with_a_schema(postgresql, server, tools) -> None:
+    postgresql.add("1", "RESET ALL; CREATE TABLE t AS SELECT 1 AS id;")
+    with pooled(postgresql, server, tools, "pool_mode = session") as other_client:
+        project = replace(other_client, url=f"{other_client.url}&schema=staging")
+        project.deploy()
+        assert postgresql.sql("TABLE staging.t") == [(1,)]
+        assert other_client.sql("SHOW search_path") == [('"$user", public',)]

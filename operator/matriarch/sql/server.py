@@ -164,7 +164,7 @@ class Server:
             settings["options"] = self.settings["options"]
         if schema:
             settings["search_path"] = quote(schema)
-        return await self._connect(database, settings, allow_shared=allow_shared)
+        return await self._connect(database, settings, allow_rejected=True, allow_shared=allow_shared)
 
     async def _connect(self, database: str | None, settings: dict[str, str], **more: Any) -> Session:
         shared = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}

@@ -88,13 +88,15 @@ async def connect(
     *,
     after_login: Mapping[str, str] | None = None,
     direct: bool = False,
+    allow_rejected: bool = False,
     allow_shared: bool = False,
     **arguments: Any,
 ) -> Session:
     """Open a session with `settings`. `arguments` are asyncpg's. Raises one of DRIVER_ERRORS.
 
     `after_login` has further settings, which a server or a pooler could reject at login. `direct` skips the check for a
-    server of our own, which has no proxy. With `allow_shared`, the caller can do without the settings.
+    server of our own, which has no proxy. With `allow_shared`, the caller can do without the settings. `allow_rejected`
+    treats rejected settings like dropped ones. It does not suit a caller that also runs pg_dump, which would fail.
     """
     options = {"options": settings["options"]} if settings.get("options") else {}
     required = {name: value for name, value in settings.items() if name not in _NOT_SETTINGS}
@@ -110,11 +112,17 @@ async def connect(
         # Only the simple protocol works on a replication connection, and through every pooler.
         return await session.execute(_with_other_source(required, "client"), timeout=_SETUP_TIMEOUT) == "SELECT 0"
 
-    session = await login(settings)
+    protocol = {name: value for name, value in settings.items() if name in _NOT_SETTINGS}
+    try:
+        session = await login(settings)
+    except asyncpg.ProtocolViolationError:  # PgBouncer rejects the parameters that it does not know.
+        if not allow_rejected:
+            raise
+        settings = protocol
+        session = await login(settings)
     try:
         if not direct and required.keys() - {"application_name"} and not await have_arrived():
             session.terminate()
-            protocol = {name: value for name, value in settings.items() if name in _NOT_SETTINGS}
             try:
                 session = await login(
                     protocol | {"options": f"{settings.get('options', '')} {as_options(required)}".lstrip()}
