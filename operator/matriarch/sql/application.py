@@ -34,6 +34,24 @@ _STORED = """
       AND name NOT IN (SELECT s.name FROM pg_settings s WHERE context <> 'user')
     ORDER BY setrole <> 0, array_position($1::name[], rolname), setdatabase
 """
+# The application may log in as a member of an owner. A person's login is a member too, so membership alone counts only
+# if the owner cannot log in, and only the settings on which all such logins agree.
+_OF_MEMBERS = """
+    WITH setting AS (
+        SELECT DISTINCT ON (setrole, name) setrole, name, substr(item, length(name) + 2) AS value
+        FROM pg_db_role_setting, unnest(setconfig) item, split_part(item, '=', 1) name
+        WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database() AND $2))
+        ORDER BY setrole, name, setdatabase DESC
+    ), member AS (
+        SELECT o.rolname, m.oid, count(*) OVER (PARTITION BY o.oid) AS members
+        FROM pg_roles o JOIN pg_roles m ON m.oid <> o.oid AND pg_has_role(m.oid, o.oid, 'MEMBER')
+        WHERE o.rolname = ANY ($1::name[]) AND m.rolcanlogin AND NOT m.rolsuper AND m.rolname !~ '^matriarch_'
+          AND (NOT o.rolcanlogin OR (m.oid, 'role', o.rolname::text) IN (TABLE setting))
+    )
+    SELECT rolname, name, value FROM member JOIN setting ON setrole = oid
+    WHERE name NOT IN (SELECT s.name FROM pg_settings s WHERE context <> 'user')
+    GROUP BY 1, 2, 3, members HAVING count(*) = members
+"""
 _IN_FILES = """
     SELECT s.name, f.setting FROM pg_file_settings f JOIN pg_settings s ON lower(s.name) = lower(f.name)
     WHERE f.error IS NULL AND s.name = ANY ($1) ORDER BY seqno
@@ -108,7 +126,8 @@ async def application_settings(
     with contextlib.suppress(asyncpg.TooManyConnectionsError):
         defaults = await login_defaults(session, _AFFECT_RESULTS)
         entries += [(None, name, value) for name, value, is_server_wide in defaults if is_server_wide]
-    stored = await session.fetch(_STORED, owners, in_this_database)
+    stored = [row for query in (_OF_MEMBERS, _STORED) for row in await session.fetch(query, owners, in_this_database)]
+    stored.sort(key=lambda row: row[0] is not None)
     return ApplicationSettings(
         owners, entries + [(role, name, value) for role, name, value in stored if _matters(name)]
     )
