@@ -11,6 +11,7 @@ INTEGER_BITS = {"int2": 16, "int4": 32, "int8": 64}
 STRING_TYPES = ("text", "varchar", "bpchar")
 DATETIME_TYPES = ("timestamp", "timestamptz", "date", "time")
 JSON_TYPES = ("json", "jsonb")
+_WITHOUT_TIMES = ("citext", "hstore", "ltree", "vector", "halfvec", "sparsevec", "geometry", "geography")
 VARHDRSZ = 4  # PostgreSQL adds this to the type modifier of strings and numerics.
 
 
@@ -54,6 +55,15 @@ class ColumnType:
     def validated_by_server(self) -> bool:
         """Whether PostgreSQL may still reject or alter a converted value."""
         return self.parsed_by_server and (self.domain or self.name not in ("float4", "float8"))
+
+    @property
+    def input_settings(self) -> tuple[str, ...]:
+        """The session settings that can change how PostgreSQL reads a converted value."""
+        name = (self.element or self).name
+        is_unknown = name.startswith("custom:") and name.removeprefix("custom:") not in _WITHOUT_TIMES
+        if is_unknown or name in ("timetz", "tstzrange", "tstzmultirange"):
+            return "TimeZone", "DateStyle", "IntervalStyle"
+        return ("DateStyle", "IntervalStyle") if name == "interval" or name.endswith("range") else ()
 
     @property
     def may_run_user_code(self) -> bool:

@@ -52,10 +52,12 @@ class Notice(enum.StrEnum):
     REPLACED = "Replaced"
     ROUNDED = "Rounded"
     ASSUMED_UTC = "AssumedUtc"
+    SEQUENCE_NOT_ADVANCED = "SequenceNotAdvanced"
     # Creating the schema.
     NOT_TRANSLATED = "NotTranslated"
     TYPE_CHANGED = "TypeChanged"
     TABLE_EXISTS = "TableExists"
+    HAS_MIGRATIONS = "HasMigrations"
 
 
 @dataclass(slots=True)

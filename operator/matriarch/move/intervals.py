@@ -6,7 +6,7 @@ import re
 from datetime import datetime, timedelta
 from fractions import Fraction
 
-from matriarch.decide.epoch_units import NUMBER
+from matriarch.decide.epoch_units import NUMBER, Unit
 from matriarch.move import datetimes, units
 from matriarch.move.column_type import ColumnType, ValueRules
 from matriarch.move.findings import Problem
@@ -48,7 +48,7 @@ def to_interval(rules: ValueRules, value: Value) -> str:
         number = value if isinstance(value, float) else text
         if rules.unit is None and to_decimal(number):
             raise units.unknown_unit()
-        return _format(units.to_seconds(number, rules.unit or units.Unit.SECONDS), rules)
+        return _format(units.to_seconds(number, rules.unit or Unit.SECONDS), rules)
     if re.match(r"\d{4}-\d\d-\d\d ", text):  # SQLAlchemy stores the epoch plus the duration.
         instant = datetime.fromisoformat(datetimes.converter_for(ColumnType("timestamp", rules=rules))(text))
         return _format(Fraction((instant - datetimes.EPOCH) // timedelta(microseconds=1), 10**6), rules)

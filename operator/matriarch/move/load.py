@@ -28,7 +28,6 @@ from matriarch.postgres.sql import quote
 from matriarch.sql.application import adopt_sql, application_settings, with_function_paths
 from matriarch.sql.catalog import Table
 from matriarch.sql.keys import FROM_OR_TO, read_foreign_keys
-from matriarch.sql.sequences import advance
 from matriarch.sql.server import Session
 
 # A batch fits into the socket's buffer, so the server stores it while the next one is converted.
@@ -147,11 +146,3 @@ def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan)
         f"PostgreSQL rejected {row} of {plan.name} ({cause}). No rows were moved. Correct it and run the move again.",
         reason="RowRejected",
     )
-
-
-async def advance_sequences(session: Session, source: Source, plan: TablePlan) -> None:
-    """Advance the table's sequences past every ID that SQLite has given out. A sequence never moves back."""
-    for name, column in plan.columns.items():
-        for sequence in column.sequences:
-            if sequence.increment > 0 and (highest := source.highest_id(plan.source, name)) is not None:
-                await advance(session, sequence, highest)

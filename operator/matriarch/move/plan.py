@@ -15,7 +15,7 @@ from matriarch.move.options import ALL_TABLES, Options
 from matriarch.move.source import Row, Source, SourceTable
 from matriarch.move.target import TargetColumn, TargetTable
 
-HISTORY_TABLES = ("_prisma_migrations", "_matriarch_migrations")
+HISTORY_TABLES = ("_prisma_migrations", "_prisma_marker", "_prisma_ledger", "_matriarch_migrations")
 LITESTREAM_TABLES = ("_litestream_lock", "_litestream_seq")
 # Other tools' histories move like any table, but a history that the target already has should stay.
 _OTHER_HISTORY = re.compile(
@@ -95,6 +95,9 @@ def plan_move(
     spare = unmatched.keys() - matches.values()
     plans = []
     for source in sources:
+        if options.create_schema and _OTHER_HISTORY.fullmatch(source.name):
+            message = "the application may not start on a derived schema; prefer its own migrations to --create-schema"
+            findings.add(Notice.HAS_MIGRATIONS, source.name, None, message)
         if (why := why_left_out(source, options)) is not None:
             findings.add(Notice.LEFT_OUT, source.name, None, f"left out: {why}")
         elif source.name not in matches:

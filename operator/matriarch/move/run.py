@@ -34,11 +34,10 @@ from matriarch.move.findings import Findings, Notice, Problem
 from matriarch.move.options import Options
 from matriarch.move.plan import HISTORY_TABLES, TablePlan, plan_move
 from matriarch.move.schema.create import create_schema
+from matriarch.move.sequences import advance_sequences, report_sequences
 from matriarch.move.source import Source
 from matriarch.postgres.session_settings import TEXT_OUTPUT
-from matriarch.sql.application import (
-    adopt_sql,
-)
+from matriarch.sql.application import adopt_sql
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import CONNECT_TIMEOUT, Server, Session
 from matriarch.sql.sessions import DRIVER_ERRORS
@@ -178,6 +177,7 @@ class _Move:
             )
         plans = plan_move(self.source.read_tables(), targets, self.options, self.findings)
         await self.check.check_currency(plans, self.server)
+        await report_sequences(self.session, self.source, plans, self.findings)
         occupied = {plan.name for plan in plans if await target.has_rows(self.session, plan.target)}
         for plan in plans:
             await in_thread(partial(self.check.check_constraints, plan, plans))
@@ -257,8 +257,7 @@ class _Move:
                     return
                 raise
         with self._phase("commit"):
-            for table in self.result.tables:
-                await load.advance_sequences(self.session, self.source, table.plan)
+            await advance_sequences(self.session, self.source, [table.plan for table in self.result.tables])
             await self.session.execute("COMMIT")
 
     async def _finish_check(self) -> None:
@@ -286,7 +285,11 @@ class _Move:
             )
             for table in tables:
                 # The server must read a value in the same time zone and formats as during the check.
-                await self.session.execute(adopt_sql(TEXT_OUTPUT if table.plan.is_parsed_by_server else settings))
+                types = (column.type for column in table.plan.columns.values())
+                fixed = {name: TEXT_OUTPUT[name] for kind in types for name in kind.input_settings}
+                if any(column.generated for column in table.plan.target.typed_columns) and self._verifies(table.plan):
+                    fixed.pop("TimeZone", None)  # The verification finds a misread value, but not a miscomputed one.
+                await self.session.execute(adopt_sql(settings | fixed))
                 await self._copy(table)
         page_check = asyncio.create_task(self._check_pages())
         try:

@@ -247,3 +247,34 @@ def test_forced_row_security_hides_no_row_and_stays_in_force(roles):
 
     assert roles.server.sql("TABLE role", database="app") == [(1, "a"), (2, "b")]
     assert roles.postgres("TABLE role") == [(1, "a")]
+
+
+def test_the_printed_statements_advance_the_remaining_sequences(databases):
+    databases.sqlite("""
+        CREATE TABLE events (id, stream_ordering, refund, code); INSERT INTO events VALUES (3, 9, -5, 'E-4');
+        CREATE TABLE account (id, cents); INSERT INTO account VALUES (70, 5000);
+        CREATE TABLE _prisma_marker (id); CREATE TABLE _prisma_ledger (id);
+    """)
+    databases.postgres(
+        *(
+            f"CREATE SEQUENCE {name}"
+            for name in ("events_stream_seq", "hibernate_sequence", "codes", "down INCREMENT -1")
+        ),
+        """CREATE TABLE events (id serial PRIMARY KEY, stream_ordering bigint, refund int DEFAULT nextval('down'),
+            code text DEFAULT 'E-' || nextval('codes'))""",
+        "CREATE TABLE account (id int PRIMARY KEY, cents int)",
+    )
+    notices = {n["table"]: n["message"] for n in databases.move()["notices"] if n["reason"] == "SequenceNotAdvanced"}
+    databases.postgres(*(message.partition("run: ")[2].replace(", N)", ", 4)") for message in notices.values()))
+    following = {name: databases.postgres(f"SELECT nextval('{name}')")[0][0] for name in notices}
+    assert following == {"events_stream_seq": 10, "hibernate_sequence": 71, "codes": 5, "down": -6}
+
+
+def test_a_check_runs_in_the_zone_of_the_application_beside_any_usual_type(databases):
+    databases.sqlite("""CREATE TABLE sale (at, day, details, length);
+        INSERT INTO sale VALUES ('2024-01-01T23:30:00Z', '2024-01-02', '{}', '1 day')""")
+    databases.postgres(
+        "ALTER DATABASE app SET timezone = 'Asia/Tokyo'",
+        "CREATE TABLE sale (at timestamptz, day date CHECK (day = at::date), details jsonb, length interval)",
+    )
+    assert databases.move()["outcome"] == "Moved"

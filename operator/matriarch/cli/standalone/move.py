@@ -158,8 +158,8 @@ async def _deploy_migrations(
             await deploy(database, files, progress=show_progress, on_plan=show_warnings, before_changes=require_no_rows)
         elif (await read_plan(database, files)).pending:
             raise Refused(
-                "--check writes nothing, but it needs the schema, and migrations are pending. Deploy them with "
-                "`matriarch migrate deploy`, or omit --check: the move runs the same check before it commits.",
+                "--dry-run writes nothing, but it needs the schema, and migrations are pending. Deploy them with "
+                "`matriarch migrate deploy`, or omit --dry-run: the move runs the same check before it commits.",
                 reason="SchemaMissing",
             )
 

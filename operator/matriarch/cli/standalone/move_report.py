@@ -8,7 +8,7 @@ from typing import Any
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, printable
 from matriarch.move.check import TableResult
-from matriarch.move.findings import Finding, Findings, format_key, shorten_key
+from matriarch.move.findings import Finding, Findings, Notice, format_key, shorten_key
 from matriarch.move.run import MoveResult, Outcome
 
 _SHOWN_KEYS = 10  # per finding
@@ -67,6 +67,8 @@ def show(result: MoveResult, findings: Findings, report: Path | None) -> None:
     else:
         compared = "Counts and checksums match" if _is_verified(result) else "Counts match; checksums were not compared"
         note(f"Moved {total} in {sum(result.seconds.values()):.1f} s. {compared}.")
+    if sequences := [each.table for each in findings.notices if each.reason is Notice.SEQUENCE_NOT_ADVANCED]:
+        note(f"warning: Set these sequences as noted above: {printable(', '.join(sequences))}")
 
 
 def show_schema(statements: list[str], findings: Findings, *, as_json: bool) -> None:
