@@ -11,12 +11,12 @@ import typer
 from matriarch.cli.kubernetes.name_completion import complete_cluster
 from matriarch.cli.options import (
     BackupId,
+    CatalogOptions,
     Databases,
     Jobs,
     MaxRate,
     Name,
     Namespace,
-    RequiredStoreOptions,
     StoreOptions,
     Timeout,
     Unencrypted,
@@ -36,7 +36,7 @@ class BackupOptions(StoreOptions):
     name: Name = None
     url: Annotated[
         str | None,
-        typer.Option("--url", help="postgresql://user@host/database or file:./dev.db. Defaults to DATABASE_URL."),
+        typer.Option("--url", help="postgresql://user@host/database or file:./dev.db. Defaults to the project's."),
     ] = None
     unencrypted: Annotated[bool, typer.Option("--unencrypted", help="Store the backup unencrypted.")] = False
     compress: Annotated[bool, typer.Option("--compress/--no-compress")] = True
@@ -227,7 +227,7 @@ class UndoOptions(StoreOptions):
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
-class VerifyOptions(RequiredStoreOptions):
+class VerifyOptions(CatalogOptions):
     backup_id: Annotated[
         str | None, typer.Option("--backup", help="Verify only this backup: name, ID, backup-DATE-IDPREFIX, or latest.")
     ] = None
@@ -246,15 +246,15 @@ class VerifyOptions(RequiredStoreOptions):
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
-class ExpireOptions(RequiredStoreOptions):
+class ExpireOptions(CatalogOptions):
     window_days: Annotated[
         int | None,
         typer.Option("--window-days", min=0, max=36500, help="Also keep the WAL of this many recent days."),
     ] = None
     keep_days: Annotated[
-        int | None, typer.Option("--keep-days", min=1, max=36500, help="Keep the SQLite backups of this many days.")
+        int | None, typer.Option("--keep-days", min=1, max=36500, help="Keep the backups of this many days.")
     ] = None
     keep_count: Annotated[
-        int | None, typer.Option("--keep-count", min=1, help="Keep this many of the newest good SQLite backups.")
+        int | None, typer.Option("--keep-count", min=1, help="Keep this many of the newest good backups.")
     ] = None
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import typer
 
@@ -27,7 +27,8 @@ Store = Annotated[
     str | None,
     typer.Option(
         "--store",
-        help="An s3://, gs:// or azure:// URL, or a directory. Append ?as-of=TIME to read an earlier S3 state.",
+        help="An s3://, gs:// or azure:// URL, or a directory. Defaults to the project's stores. "
+        "Append ?as-of=TIME to read an earlier S3 state.",
     ),
 ]
 RequiredStore = Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")]
@@ -84,9 +85,22 @@ class StoreOptions(OutputOptions):
     endpoint: Endpoint = None
     key_file: KeyFile = None
 
+    needs_key: ClassVar[bool] = True
+
+    @property
+    def waives_encryption(self) -> bool:
+        return bool(getattr(self, "unencrypted", False) or getattr(self, "allow_unencrypted", False))
+
 
 @dataclass(frozen=True, kw_only=True, repr=False)
-class RequiredStoreOptions(StoreOptions):
+class CatalogOptions(StoreOptions):
+    """For a command that also works without a key. With --store, it takes none from `.env` alone."""
+
+    needs_key: ClassVar[bool] = False
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class RequiredStoreOptions(CatalogOptions):
     store: RequiredStore = field()
 
 

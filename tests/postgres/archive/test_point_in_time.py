@@ -17,8 +17,8 @@ import pytest
 
 from dev import azurite
 from dev.gcs import GcsServer
+from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.backups.physical import wal_socket
-from matriarch.cli.standalone.context import parse_store
 from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch

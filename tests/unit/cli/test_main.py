@@ -18,7 +18,7 @@ from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster as commands
 from matriarch.cli.kubernetes.cluster import recovery_target, render_status
 from matriarch.cli.options import parse_rate
-from matriarch.cli.standalone import context as standalone_context
+from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.terminal import Exit
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
@@ -121,7 +121,7 @@ def test_an_empty_folder_and_a_key_that_is_none(tmp_path: Path) -> None:
     done = matriarch("backups", "--store", str(tmp_path), "-o", "json")
     assert (done.returncode, json.loads(done.stdout)) == (0, {"backups": [], "damaged": []})
     assert list(tmp_path.iterdir()) == []  # looking leaves nothing
-    done = matriarch("backups", "--store", str(tmp_path), BACKUP_ENCRYPTION_KEY="hunter2")
+    done = matriarch("backups", "--store", str(tmp_path), BACKUP_ENCRYPTION_KEY="x25519-private:hunter2")
     assert done.returncode == Exit.USAGE
     assert "hunter2" not in done.stderr
     done = matriarch("verify", "--store", str(tmp_path))
@@ -197,7 +197,7 @@ def test_tables_show_no_control_signs() -> None:
     [("s3://b/p/q/", "b", "p/q"), ("s3://b", "b", ""), ("s3://b/a%20b", "b", "a b")],
 )
 def test_stores(text: str, bucket: str, prefix: str) -> None:
-    found = standalone_context.parse_store(text, "http://x").s3
+    found = parse_store(text, "http://x").s3
     assert found is not None
     assert (found.bucket, found.prefix, found.endpoint, found.credentials) == (bucket, prefix, "http://x", "")
 
@@ -209,17 +209,17 @@ def test_stores(text: str, bucket: str, prefix: str) -> None:
 def test_stores_at_google(text: str, bucket: str, prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("STORAGE_EMULATOR_HOST", raising=False)
     monkeypatch.setenv("GOOGLE_CLOUD_PROJECT", "acme")
-    found = standalone_context.parse_store(text, None).gcs
+    found = parse_store(text, None).gcs
     assert found == GcsStore(bucket=bucket, prefix=prefix, project="acme", credentials="")
     monkeypatch.setenv("STORAGE_EMULATOR_HOST", "http://localhost:4443")
-    assert (standalone_context.parse_store(text, None).gcs or found).endpoint == "http://localhost:4443"
-    assert (standalone_context.parse_store(text, "https://x").gcs or found).endpoint == "https://x"
+    assert (parse_store(text, None).gcs or found).endpoint == "http://localhost:4443"
+    assert (parse_store(text, "https://x").gcs or found).endpoint == "https://x"
 
 
 def test_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for text, path in (("x/y", f"{tmp_path}/x/y"), (f"file://{tmp_path}/z", f"{tmp_path}/z")):
-        found = standalone_context.parse_store(text, None).local
+        found = parse_store(text, None).local
         assert found is not None
         assert found.path == path
 

@@ -23,7 +23,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.backup.postgresql.wal_archive import main as archive_main
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.cli.standalone.context import parse_store
+from matriarch.cli.settings.store_url import parse_store
 from matriarch.controller.backup import archive_key, store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent

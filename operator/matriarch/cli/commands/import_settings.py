@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from matriarch.cli.options import Namespace
-from matriarch.cli.settings_import.settings import Notes, Object, Settings, bad_value, quoted
+from matriarch.cli.settings.project import PROJECT_FILE, Project, read_file
+from matriarch.cli.settings.variables import PREFIXES, Notes, Settings, bad_value, quoted
+from matriarch.cli.settings_import.manifests import Object
 from matriarch.cli.terminal import note, printable, show, usage
 from matriarch.common.errors import Refused
 
@@ -27,7 +29,6 @@ if TYPE_CHECKING:
 
 GCS_KEY_PLACEHOLDER = "REPLACE WITH THE CONTENT OF THE SERVICE ACCOUNT KEY FILE"
 HIDDEN = "<hidden>"
-_MAX_FILE_BYTES = 1 << 20
 
 
 def import_settings(
@@ -63,6 +64,8 @@ def import_settings(
             usage(f"{option} must be a size such as 50Gi, not {size}.")
     files = env_file or []
     variables = _read_variables(files)
+    if not files and (project := Project.find()).is_initialized:
+        files, variables = [project.root / PROJECT_FILE], project.values(project.names(PREFIXES))
     gcs_key = _read_gcs_key(variables, files, required=not printed)
     translation = translate(name, variables, from_files=bool(files), volume=volume, gcs_key=gcs_key)
     if printed:
@@ -73,14 +76,14 @@ def import_settings(
 
 
 def _read_variables(files: list[Path]) -> Mapping[str, str]:
-    from matriarch.cli.settings_import.env_file import parse_env_files
+    from matriarch.cli.settings.env_file import parse_env_files
 
     if not files:
         return os.environ
     contents = []
     for path in files:
         try:
-            contents.append((str(path), _read(path)))
+            contents.append((str(path), read_file(path)))
         except OSError as error:
             usage(f"Cannot read {path}: {error.strerror}. Check the path after --env-file.")
     variables, warnings = parse_env_files(contents, os.environ)
@@ -90,14 +93,6 @@ def _read_variables(files: list[Path]) -> Mapping[str, str]:
     return variables
 
 
-def _read(path: Path) -> bytes:
-    with path.open("rb") as file:
-        content = file.read(_MAX_FILE_BYTES + 1)
-    if len(content) > _MAX_FILE_BYTES:
-        usage(f"{path} is larger than 1 MiB, so it is not a settings file. Check the path.")
-    return content
-
-
 def _read_gcs_key(variables: Mapping[str, str], files: list[Path], *, required: bool) -> str | None:
     """Read BACKUP_GCS_KEY_FILE, relative to the working directory or to a .env file."""
     if not (name := variables.get("BACKUP_GCS_KEY_FILE", "").strip()):
@@ -105,7 +100,7 @@ def _read_gcs_key(variables: Mapping[str, str], files: list[Path], *, required: 
     causes = []
     for folder in (Path(), *(file.parent for file in reversed(files))):
         try:
-            return _read(folder / Path(name).expanduser()).decode("utf-8-sig")
+            return read_file(folder / Path(name).expanduser()).decode("utf-8-sig")
         except OSError as error:
             causes.append(error.strerror)
         except (ValueError, RuntimeError):

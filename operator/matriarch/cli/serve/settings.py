@@ -9,9 +9,12 @@ from pathlib import Path
 
 from cronsim import CronSim, CronSimError
 
-from matriarch.cli.settings_import import settings as variables
-from matriarch.cli.settings_import.backup import parse_cron
-from matriarch.cli.standalone.context import create_directory, parse_store, read_keys
+from matriarch.cli.settings import variables
+from matriarch.cli.settings.backup import parse_cron
+from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.store_url import parse_store
+from matriarch.cli.settings.stores import read_keys
+from matriarch.cli.standalone.context import create_directory
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.source import Tool
@@ -65,7 +68,7 @@ def backup_policy(environment: Mapping[str, str], key_files: list[Path], *, unen
         retention_days=given.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days"),
         compress=given.is_on("BACKUP_COMPRESSION"),
         encrypt=given.is_on("BACKUP_ENCRYPTION") and not unencrypted,
-        keys=read_keys(key_files),
+        keys=read_keys(Project.find().beside_flags(), key_files),
     )
     try:
         policy.next_run(datetime.now(UTC))

@@ -7,7 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.cli.settings_import.settings import Object, Settings, bad_value, quoted
+from matriarch.cli.settings.variables import Settings, bad_value, quoted
+from matriarch.cli.settings_import.manifests import Object
 
 NAMES = frozenset(
     f"REPLICATION_{name}"

@@ -6,11 +6,13 @@ import difflib
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from matriarch.cli.settings.backup import LOCAL_NAMES, NAMES, read_azure
+from matriarch.cli.settings.variables import Notes, Settings
 from matriarch.cli.settings_import import backup, replication
-from matriarch.cli.settings_import.settings import Notes, Object, Settings, manifest
+from matriarch.cli.settings_import.manifests import Object, manifest
 from matriarch.common.errors import Refused
 
-_NAMES = sorted(backup.NAMES | replication.NAMES)
+_NAMES = sorted(NAMES | replication.NAMES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +39,9 @@ def translate(
     """
     settings = Settings(variables)
     _check_names(settings, from_files=from_files)
-    has_backup = not from_files or not backup.NAMES.isdisjoint(settings.given)
+    if from_files:
+        _skip_unusable_azure(settings)
+    has_backup = not from_files or not NAMES.isdisjoint(settings.given)
     has_replication = not replication.NAMES.isdisjoint(settings.given)
     if not has_backup and not has_replication:
         raise Refused(
@@ -51,17 +55,31 @@ def translate(
     )
 
 
+def _skip_unusable_azure(settings: Settings) -> None:
+    """A file's BACKUP_AZURE_* variables may belong to another program, so they never stop the import of the rest."""
+    try:
+        if read_azure(settings) is not None:
+            return
+    except Refused as error:
+        settings.notes.untranslated.append(f"BACKUP_AZURE_* is ignored, so no backups are stored there: {error}")
+    for name in settings.names("BACKUP_AZURE_"):
+        del settings.given[name]
+
+
 def _check_names(settings: Settings, *, from_files: bool) -> None:
     """List the unknown variables. Refuse a likely typing error, because a default would replace the intended value."""
-    unknown = sorted(settings.given.keys() - set(_NAMES))
+    unknown = sorted(settings.given.keys() - set(_NAMES) - LOCAL_NAMES)
+    unset = [name for name in _NAMES if name not in settings.given and not name.startswith("BACKUP_AZURE_")]
     refused = [
         name
         for name in unknown
         if (not from_files and name.startswith("BACKUP_"))
-        or (from_files and difflib.get_close_matches(name, set(_NAMES) - settings.given.keys(), cutoff=0.92))
+        or (from_files and difflib.get_close_matches(name, unset, cutoff=0.92))
     ]
     if refused:
         raise Refused(
             f"Unknown settings: {', '.join(refused)}. The supported settings are {', '.join(_NAMES)}.", reason="Unknown"
         )
     settings.notes.untranslated += [f"{name}: this setting is not known." for name in unknown]
+    local = sorted(settings.given.keys() & LOCAL_NAMES)
+    settings.notes.untranslated += [f"{name}: this setting applies only without Kubernetes." for name in local]

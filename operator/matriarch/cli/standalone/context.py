@@ -3,154 +3,38 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import re
+import io
+import json
+import sys
 from collections.abc import Callable, Coroutine
 from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
-from urllib.parse import parse_qs, unquote, urlsplit
 
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions, parse_rate
+from matriarch.cli.settings import stores
+from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
+from matriarch.cli.settings.variables import BOOLEANS
 from matriarch.cli.standalone.transfer import Transfer
-from matriarch.cli.terminal import note
+from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.errors import Refused
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.common.typed_time import to_rfc3339
+from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.ownership import only_cluster
-from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, ServerSideEncryption, StoreSpec
+from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 T = TypeVar("T")
 
-_STORE_FORMS = "s3://bucket/prefix, gs://bucket/prefix, azure://account/container/prefix or a directory"
-
-
-def parse_store(text: str, endpoint: str | None) -> StoreSpec:
-    """Parse `s3://bucket/prefix`, `gs://bucket/prefix`, `azure://account/container/prefix` or a directory path.
-
-    Credentials come from the cloud's usual environment variables. `?as-of=2026-03-01T14:05:00Z` after an S3 prefix
-    reads the bucket as of that time. Raises Refused (BadSpec).
-    """
-    if text.lstrip().lower().startswith("azure:"):
-        return StoreSpec(azure=_azure(text.strip(), endpoint))
-    if "://" in text and not text.lstrip().lower().startswith(("s3:", "gs:", "file:")):
-        raise Refused(  # The text is not quoted, because it may be a database URL with a password.
-            f"The value of --store is not a valid store URL. Use {_STORE_FORMS}.",
-            reason=Reason.BAD_SPEC,
-        )
-    try:
-        parts = urlsplit(text)
-    except ValueError as error:
-        raise Refused(f"{text} is not a valid store URL: {error}.", reason=Reason.BAD_SPEC) from None
-    if parts.scheme == "s3":
-        if not parts.netloc:
-            raise Refused(f"{text} has no bucket name. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
-        endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
-        prefix = unquote(parts.path).strip("/")
-        asked = parse_qs(parts.query.replace("+", "%2B"), keep_blank_values=True)  # a time zone, not a space
-        if set(asked) - {"as-of", "sse", "kms-key-id"}:
-            raise Refused(
-                f"{text} has an unsupported query parameter. The supported ones are as-of, sse and kms-key-id.",
-                reason=Reason.BAD_SPEC,
-            )
-        moment = to_rfc3339(asked["as-of"][0]) if "as-of" in asked else None
-        where = S3Store(
-            bucket=parts.netloc,
-            prefix=prefix,
-            endpoint=endpoint,
-            credentials="",
-            as_of=moment,
-            encryption=_server_side_encryption(asked),
-        )
-        return StoreSpec(s3=where)
-    if parts.scheme == "gs":
-        return StoreSpec(gcs=_gcs(text, endpoint))
-    if parts.scheme not in ("", "file"):
-        raise Refused(
-            f"{text} is not a valid store URL. Use {_STORE_FORMS}.",
-            reason=Reason.BAD_SPEC,
-        )
-    path = unquote(parts.path) if parts.scheme == "file" else text
-    return StoreSpec(local=LocalStore(path=str(Path(path).expanduser().absolute())))
-
-
-def _server_side_encryption(query: dict[str, list[str]]) -> ServerSideEncryption | None:
-    match query.get("sse"), query.get("kms-key-id"):
-        case None, None:
-            return None
-        case ["AES256"], None:
-            return ServerSideEncryption(algorithm="AES256")
-        case None | ["aws:kms"], key:
-            return ServerSideEncryption(algorithm="aws:kms", kms_key_id=key[0] if key else None)
-    raise Refused("sse must be aws:kms or AES256, and kms-key-id works only with aws:kms.", reason=Reason.BAD_SPEC)
-
-
-def _gcs(text: str, endpoint: str | None) -> GcsStore:
-    parts = urlsplit(text)
-    if not parts.netloc:
-        raise Refused(f"{text} has no bucket name. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
-    if "as-of" in parse_qs(parts.query, keep_blank_values=True):
-        raise Refused(
-            "as-of is supported only for S3 buckets. Omit it, and see docs/backup/stores.md for how to recover "
-            "deleted objects in Google Cloud Storage.",
-            reason=Reason.BAD_SPEC,
-        )
-    if parts.query:
-        raise Refused(f"{text} has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
-    return GcsStore(
-        bucket=parts.netloc,
-        prefix=unquote(parts.path).strip("/"),
-        project=os.environ.get("GOOGLE_CLOUD_PROJECT"),
-        endpoint=endpoint or os.environ.get("STORAGE_EMULATOR_HOST"),
-        credentials="",
-    )
-
-
-def _azure(text: str, endpoint: str | None) -> AzureStore:
-    """Parse an Azure URL. No error quotes it or the endpoint, because either may have been pasted with a SAS token."""
-    from matriarch.repository.stores import azure_credentials as azure
-
-    if "?" in text:
-        raise Refused(
-            "An azure:// store takes no query. Put a SAS token in AZURE_STORAGE_SAS_TOKEN; as-of is only for S3.",
-            reason=Reason.BAD_SPEC,
-        )
-    url = rf"(?i:azure)://(?P<account>{azure.ACCOUNT})/(?P<container>{azure.CONTAINER})(/(?P<prefix>[^#]*))?"
-    if (found := re.fullmatch(url, text)) is None:
-        raise Refused(
-            "The value of --store is not a valid Azure URL. Use azure://account/container/prefix, with the names of "
-            "the account and the container in lower case.",
-            reason=Reason.BAD_SPEC,
-        )
-    endpoint = endpoint or os.environ.get("AZURE_STORAGE_SERVICE_ENDPOINT")
-    if not endpoint and (credential := azure.environment_credential()) is not None:
-        endpoint = credential.endpoint
-    if endpoint and not re.fullmatch(azure.ENDPOINT, endpoint):
-        raise Refused("The Azure endpoint is invalid. Use the account's URL, without a query.", reason=Reason.BAD_SPEC)
-    return AzureStore(
-        account=found["account"],
-        container=found["container"],
-        prefix=unquote(found["prefix"] or "").strip("/"),
-        endpoint=endpoint or None,
-        credentials="",
-    )
-
-
-def read_keys(files: list[Path]) -> tuple[Kek, ...]:
-    """Return the keys in `files`, followed by the one in BACKUP_ENCRYPTION_KEY."""
-    found = [Kek.read(path) for path in files]
-    if (key := Kek.from_environment()) is not None:
-        found.append(key)
-    return tuple({key.id: key for key in found}.values())
+STORE_OUTAGE = 3.0  # seconds for which a query retries an unavailable store, when waiting would not help
 
 
 def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
@@ -162,6 +46,8 @@ def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
     if spec.local is not None:
         path = Path(spec.local.path)
         with contextlib.suppress(OSError):
+            if path.parent.name == PRIVATE_FOLDER.name:
+                make_private_folder(path.parent)
             if in_empty_parent or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
                 path.mkdir(mode=0o700)
                 return True
@@ -169,18 +55,109 @@ def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
 
 
 class StoreAccess:
-    """One command's use of the store in its options. `max_rate` is the value of --max-rate."""
+    """One command's use of the store in its options, or else of the first configured one.
+
+    `max_rate` is the value of --max-rate.
+    """
 
     def __init__(self, options: StoreOptions, max_rate: str | None = None) -> None:
-        assert options.store is not None
-        self._key_files = options.key_file or []
-        self.spec = parse_store(options.store, options.endpoint)
+        self._options, self._max_rate, self._project = options, max_rate, Project.find()
+        self._settings = self._project if options.store is None else self._project.beside_flags()
+        self.specs = stores.choose_stores(self._project, options.store, options.endpoint)
+        self.spec = self.specs[0]
         self.stop, self.rate = StopFlag(), parse_rate(max_rate)
         self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
 
+    @classmethod
+    def for_reading(cls, options: StoreOptions, backup_id: str, max_rate: str | None = None) -> StoreAccess:
+        """Use the configured store that has this backup. `latest` is the newest of all stores that respond."""
+        access, found = cls(options, max_rate), []
+        for spec in access.specs if len(access.specs) > 1 else ():
+            try:
+                store = open_store(spec, outage=STORE_OUTAGE)
+                store.check()
+                found.append((catalog.find(store, backup_id).body.finished, store.address, spec))
+            except MatriarchError as error:
+                if getattr(error, "reason", "") != Reason.BACKUP_NOT_FOUND:
+                    warn(f"A store is skipped: {error}")
+        if found:
+            _, address, access.spec = max(found, key=lambda each: each[0])
+            note(f"reading from {address}")
+        return access
+
+    def in_each_store(self, work: Callable[[StoreAccess], None]) -> None:
+        """Run a command for every store, even after a failure, and exit with the first failure's code.
+
+        With several stores, the JSON document is that of the first that gave one, with all of them under `stores`.
+        """
+        if len(self.specs) == 1:
+            work(self)
+            return
+        codes, documents = [], []
+        for spec in self.specs:
+            note(f"store {stores.address(spec)}:")
+            output = io.StringIO()
+            with contextlib.redirect_stdout(output if self._options.as_json else sys.stdout):
+                codes.append(self._run_in(spec, work))
+            sys.stdout.flush()
+            documents.append(json.loads(output.getvalue() or "{}"))
+        if self._options.as_json:
+            results = zip(self.specs, codes, documents, strict=True)
+            each = [{"store": stores.address(spec), "ok": not code, **document} for spec, code, document in results]
+            terminal.show_json({**next(filter(None, documents), {}), "stores": each})
+        if any(codes):
+            raise SystemExit(next(filter(None, codes)))
+
+    def _run_in(self, spec: StoreSpec, work: Callable[[StoreAccess], None]) -> int:
+        access = StoreAccess(self._options, self._max_rate)
+        access.spec, access.keys = spec, self.keys
+        try:
+            try:
+                work(access)
+            except MatriarchError as error:
+                terminal.fail(error)
+        except SystemExit as failure:
+            if failure.code == terminal.Exit.INTERRUPTED:
+                raise
+            return int(failure.code or 0)
+        return 0
+
     @cached_property
     def keys(self) -> tuple[Kek, ...]:
-        return read_keys(self._key_files)
+        options = self._options
+        required = options.needs_key and not options.waives_encryption and self._is_on("BACKUP_ENCRYPTION")
+        settings = self._project if required else self._settings
+        return stores.read_keys(settings, options.key_file or [], required=required)
+
+    @property
+    def encrypts(self) -> bool:
+        """A command line with its own store and a key stays encrypted, whatever the settings are."""
+        if self._options.waives_encryption:
+            return False
+        return self._is_on("BACKUP_ENCRYPTION") or (self._options.store is not None and bool(self.keys))
+
+    @property
+    def compresses(self) -> bool:
+        return self._is_on("BACKUP_COMPRESSION")
+
+    def _is_on(self, name: str) -> bool:
+        try:
+            return stores.is_on(self._settings, name)
+        except Refused:
+            if self._options.store is None:
+                raise
+            return True  # The variable may be another program's.
+
+    def warn_of_unused_settings(self) -> None:
+        """Name what a new backup does not follow."""
+        project, overridden = self._project, []
+        if self._options.store is not None:
+            bucket = self.spec.s3 or self.spec.gcs or self.spec.azure
+            overridden = [] if bucket and bucket.credentials else project.names(stores.STORE_PREFIXES)
+            for name, is_on in (("BACKUP_ENCRYPTION", self.encrypts), ("BACKUP_COMPRESSION", self.compresses)):
+                if is_on and (found := project.lookup(name)) and not BOOLEANS.get(found.text.strip().lower()):
+                    overridden.append(name)
+        warn(*stores.unused_settings(project, overridden))
 
     @cached_property
     def cluster_spec(self) -> StoreSpec:

@@ -17,7 +17,9 @@ from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import check_replication
-from matriarch.cli.standalone.context import parse_store, read_keys
+from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.store_url import parse_store
+from matriarch.cli.settings.stores import read_keys
 from matriarch.cli.standalone.insights import open_source, postgresql_server
 from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
@@ -141,7 +143,7 @@ def _read_store(subject: Subject) -> BackupFacts:
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
-        keys = tuple(key for key in read_keys([]) if key.opens)
+        keys = tuple(key for key in read_keys(Project.find().beside_flags(), []) if key.opens)
         found = restorable(store, (), backups=tuple(inspect_backups(store, known, keys)))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))

@@ -13,7 +13,6 @@ import binascii
 import contextlib
 import functools
 import logging
-import os
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
@@ -146,13 +145,6 @@ class Kek(ABC):
             with contextlib.suppress(Refused):
                 earlier.append(Kek.read(path))
         return (*found, *earlier)
-
-    @staticmethod
-    def from_environment(environment: Mapping[str, str] = os.environ) -> Kek | None:
-        text = environment.get(ENVIRONMENT)
-        if not text:
-            return None
-        return Kek.parse(text.encode(errors="surrogateescape"), origin=f"The environment variable {ENVIRONMENT}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,13 +10,13 @@ import base64
 import os
 import re
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Literal
 from urllib.parse import parse_qs
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import AzureStore
+from matriarch.repository.stores.credentials import read_secret
 
 CREDENTIAL_FILE = "azure-credential"
 VARIABLES = ("AZURE_STORAGE_CONNECTION_STRING", "AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN")  # in order of priority
@@ -41,9 +41,8 @@ def account_url(account: str, endpoint: str | None) -> str:
 
 def find_credential(spec: AzureStore) -> AzureCredential | None:
     """Read the mounted file, or else the environment. Raises Refused if the credential is invalid."""
-    file = Path(spec.credentials) / CREDENTIAL_FILE
-    if spec.credentials and file.exists():
-        return parse_credential(file.read_text(errors="replace"), "The Secret of the Azure store")
+    if (text := read_secret(spec.credentials, CREDENTIAL_FILE)) is not None:
+        return parse_credential(text, "The Secret of the Azure store")
     return environment_credential()
 
 

@@ -21,6 +21,7 @@ from google.oauth2 import service_account
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import GcsStore
+from matriarch.repository.stores.credentials import read_secret
 from matriarch.repository.stores.gcs_errors import explain
 from matriarch.repository.stores.http_adapter import StoreAdapter
 
@@ -66,12 +67,11 @@ def _credentials(spec: GcsStore, url: str, where: str) -> Any:
     """Load the credentials. None are sent to a server without TLS, which can only be a test server."""
     if url.startswith("http://"):
         return AnonymousCredentials()
-    file = Path(spec.credentials) / KEY_FILE
-    if not spec.credentials or not file.exists():
+    if (key := read_secret(spec.credentials, KEY_FILE)) is None:
         found, _ = google.auth.default(scopes=[SCOPE])
         return found
     try:
-        return service_account.Credentials.from_service_account_info(json.loads(file.read_text()), scopes=[SCOPE])
+        return service_account.Credentials.from_service_account_info(json.loads(key), scopes=[SCOPE])
     except (ValueError, KeyError, TypeError, AttributeError, MalformedError):
         # Omit the cause, which may quote the key file.
         raise Refused(

@@ -25,6 +25,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
+from matriarch.repository.stores.credentials import read_secret
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large
 from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 from matriarch.repository.stores.s3_errors import (
@@ -258,11 +259,9 @@ def _client(spec: S3Store, connections: int) -> S3Client:
     from botocore.config import Config
 
     def secret(name: str) -> str | None:
-        path = Path(spec.credentials) / name
-        try:
-            found = path.read_text().strip()
-        except (FileNotFoundError, NotADirectoryError):
+        if (found := read_secret(spec.credentials, name)) is None:
             return None
+        found = found.strip()
         if not found.isprintable() or (name != "secret-key" and " " in found):
             # Everything but the secret key is sent in a header, and the error for a bad header would quote it.
             raise Refused(

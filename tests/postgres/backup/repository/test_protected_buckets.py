@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from dev.s3 import S3Server
 from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
-from matriarch.cli.standalone.context import parse_store
+from matriarch.cli.settings.store_url import parse_store
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker

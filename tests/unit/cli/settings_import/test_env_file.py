@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.cli.settings_import.env_file import parse_env_files
+from matriarch.cli.settings.env_file import parse_env_files
 from matriarch.common.errors import Refused
 
 SAMPLE = "".join((Path(__file__).parent / name).read_text() for name in ("backup.env", "replication.env"))

@@ -12,7 +12,7 @@ from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.model import refusals
-from matriarch.cli.settings_import import backup as backup_translation
+from matriarch.cli.settings import backup as backup_settings
 from matriarch.cli.settings_import.replication import fit_to_cluster
 from matriarch.cli.settings_import.translation import translate
 from matriarch.common.errors import Refused
@@ -137,7 +137,7 @@ def test_a_region_without_a_bucket_is_left_out(place: str) -> None:
     ("text", "cron"), [("@daily", "0 0 * * *"), ("0 30 4 * * *", "30 4 * * *"), ("*/90\t2  * * MON", "*/90 2 * * MON")]
 )
 def test_schedules(text: str, cron: str) -> None:
-    assert backup_translation.CRON_FORM == CRON_FORM
+    assert backup_settings.CRON_FORM == CRON_FORM
     assert made(BACKUP_SCHEDULE=text)["BackupSchedule", "orders-local"]["spec"]["cron"] == cron
 
 
@@ -261,3 +261,12 @@ def test_incomplete_or_conflicting_azure_settings(variables: dict[str, str]) -> 
         made(**variables)
     assert error.value.reason == "BadValue"
     assert KEY not in str(error.value)
+
+    # Release 0.3.0 listed these variables in a file as unknown, and imported the rest.
+    for rest in ({"BACKUP_RETENTION_DAYS": "7"}, {"REPLICATION_ENABLED": "false", "BACKUP_AZURE_CONTAINERS": "a"}):
+        expected, found = (
+            translate("orders", each, from_files=True, volume="1Gi", gcs_key=None) for each in (rest, rest | variables)
+        )
+        assert found.manifests(found.replication) == expected.manifests(expected.replication)
+        assert "BACKUP_AZURE_*" in str(found.notes.untranslated)
+        assert KEY not in str(found.notes)

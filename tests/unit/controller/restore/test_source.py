@@ -11,7 +11,8 @@ import pytest
 from matriarch.api.backup.spec import Backup
 from matriarch.api.restore import Restore
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.context import StoreAccess, parse_store
+from matriarch.cli.settings.store_url import parse_store
+from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL

@@ -8,8 +8,9 @@ import runpy
 import pytest
 
 from dev.host import PROJECT
+from matriarch.cli.settings.backup import parse_key, stored_key
 from matriarch.common.errors import Refused
-from matriarch.repository.crypto.keys import ENVIRONMENT, Dek, Kek, LocalKey, open_slots
+from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, open_slots
 
 SECRET = bytes(range(100, 132))
 TEXT = "0123456789abcdefghijklmnopqrstuv"
@@ -24,7 +25,7 @@ def files(line):
 
 def by_variable(content):
     """Read the key as `"$(cat FILE)"` passes it."""
-    return Kek.from_environment({ENVIRONMENT: content.rstrip(b"\n").decode(errors="surrogateescape")})
+    return parse_key(stored_key(content.rstrip(b"\n").decode(errors="surrogateescape")))
 
 
 @pytest.mark.parametrize("line", LINES)

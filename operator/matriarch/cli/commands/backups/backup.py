@@ -2,47 +2,49 @@
 
 from __future__ import annotations
 
-import os
+from dataclasses import replace
 from typing import Annotated
 
 import typer
 
 from matriarch.cli import modes
 from matriarch.cli.backup_options import BackupOptions, ExpireOptions, VerifyOptions
-from matriarch.cli.options import Name, Namespace, RequiredStoreOptions, StoreOptions, Yes, parse_rate
+from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
+from matriarch.cli.options import CatalogOptions, Name, Namespace, Yes, parse_rate
+from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import usage
 
 
 def backup(context: typer.Context, options: BackupOptions) -> None:
-    """Back up a cluster, any PostgreSQL server or a SQLite file.
+    """Back up your project's database, a cluster, any PostgreSQL server or a SQLite file.
 
-    Give NAME for a cluster in Kubernetes, or --url and --store for any other database.
+    After `matriarch init`, it needs no options and writes to every configured store. Otherwise give NAME for a cluster
+    in Kubernetes, or --url and --store.
     """
-    name, url, store = options.name, options.url, options.store
+    name, url = options.name, options.url
     modes.check_name(name, "--url")
     parse_rate(options.max_rate)
-    if name is None and url is None and store is not None:
-        url = os.environ.get("DATABASE_URL") or None
-    if url is not None and modes.is_sqlite(url):
-        if name is not None or store is None:
-            usage("Specify --url and --store, without NAME, as in --url file:./dev.db --store ./backups.")
+    if options.store is None:
+        require_name_for_namespace(name, options.namespace)
+    if name is not None and url is not None:
+        usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
+    if name is None and (choice := Project.find().database(url)):
+        url = choice.url
+        if (choice.file or not (options.url or options.store)) and options.method == "logical":
+            options = replace(options, database=options.database or choice.names)
+    if modes.is_sqlite(url):
         modes.refuse(context, modes.BACKUP_SQLITE)
-        from matriarch.cli.standalone.backups import sqlite
-
-        sqlite.backup(url, options)
-        return
-    _check_method(context, options, url)
-    if url is None:
-        name = name or usage("Specify what to back up: the NAME of a cluster, or --url and --store.")
+    else:
+        _check_method(context, options, url)
+    if url is None or not (options.store or Project.find().has_store):
+        name = name or usage(f"Specify what to back up: the NAME of a cluster, or --url and --store. {OR_INIT}")
         from matriarch.cli.kubernetes import cluster
 
         cluster.make_backup(name, options, is_method_given=modes.given(context, "method"))
-    elif name is not None or store is None:
-        usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
-    else:
-        from matriarch.cli.standalone.backups import postgresql_backup
+        return
+    from matriarch.cli.standalone.backups.create import back_up
 
-        postgresql_backup.backup(url, options)
+    back_up(url, options, is_compress_given=modes.given(context, "compress"))
 
 
 def _check_method(context: typer.Context, options: BackupOptions, url: str | None) -> None:
@@ -76,11 +78,11 @@ def _check_method(context: typer.Context, options: BackupOptions, url: str | Non
         usage("--max-increments requires --incremental.")
 
 
-def backups(context: typer.Context, options: StoreOptions, name: Name = None, namespace: Namespace = None) -> None:
-    """List the backups of a cluster (NAME) or a store (--store)."""
+def backups(context: typer.Context, options: CatalogOptions, name: Name = None, namespace: Namespace = None) -> None:
+    """List the backups of your project, a cluster (NAME) or a store (--store)."""
     modes.check_name(name, "--store")
-    if (name is None) == (options.store is None):
-        usage("Specify either NAME, for a cluster in Kubernetes, or --store.")
+    if (name is None) == (options.store is None) and (name or namespace or not Project.find().has_store):
+        usage(f"Specify either NAME, for a cluster in Kubernetes, or --store. {OR_INIT}")
     if name is None:
         from matriarch.cli.standalone.backups import listing
 
@@ -125,7 +127,7 @@ def verify(options: VerifyOptions) -> None:
 
 def delete_backup(
     backup_ids: Annotated[list[str], typer.Argument(metavar="BACKUP", help="Backup name, ID or backup-DATE-IDPREFIX.")],
-    options: RequiredStoreOptions,
+    options: CatalogOptions,
     last_good: Annotated[bool, typer.Option("--last-good", help="Allow deleting the last good backup.")] = False,
     yes: Yes = False,
 ) -> None:
@@ -139,12 +141,12 @@ def delete_backup(
 
 
 def expire(options: ExpireOptions) -> None:
-    """Delete old SQLite backups, or archived WAL that precedes every physical backup.
+    """Delete old backups, and archived WAL that precedes every physical backup.
 
-    For SQLite, a backup is deleted unless --keep-days or --keep-count keeps it. The newest good backup is always kept,
-    and without either option, so is every backup.
+    A backup is deleted unless --keep-days or --keep-count keeps it. The newest good backup is always kept, and without
+    either option, so is every backup. In a project, --keep-days defaults to BACKUP_RETENTION_DAYS.
 
-    For PostgreSQL, the first run marks the WAL files. A run at least an hour later deletes them.
+    The first run marks the WAL files. A run at least an hour later deletes them.
     """
     from matriarch.cli.standalone.backups import retention
 

@@ -78,7 +78,7 @@ def find_drill_record(schedule: Object, request_id: str) -> Mapping[str, Any] | 
 
 def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     """Run a drill locally. Each --query acts like a drill query without `expect`."""
-    access, clock = StoreAccess(options), engine.Clock()
+    access, clock = StoreAccess.for_reading(options, options.backup_id), engine.Clock()
     keys, stop = access.keys, access.stop
 
     async def work() -> tuple[DrillResult, str]:

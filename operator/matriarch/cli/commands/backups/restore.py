@@ -10,12 +10,17 @@ import typer
 
 from matriarch.cli import modes
 from matriarch.cli.backup_options import DrillOptions, RestoreOptions
+from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import Endpoint, KeyFile, RequiredStore, StoreOptions, parse_rate
-from matriarch.cli.terminal import confirm, usage
+from matriarch.cli.settings.project import Project
+from matriarch.cli.terminal import confirm, usage, warn
 
 
 def restore(context: typer.Context, options: RestoreOptions) -> None:
-    """Restore a backup into a cluster, a server, a directory or a SQLite file.
+    """Restore a backup into your project's database, a cluster, a server, a directory or a SQLite file.
+
+    After `matriarch init`, it needs no options: it asks, then replaces the project's database with the newest backup,
+    and keeps the replaced data. Stop the application first.
 
     In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
     with --to for a logical or SQLite backup, or --to-directory for a physical one.
@@ -24,27 +29,49 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     """
     parse_rate(options.max_rate)
     modes.check_name(options.name, "--to")
-    if options.store is not None and modes.is_sqlite(options.to):
+    project = Project.find()
+    is_local = options.store is not None or (options.name is None and project.has_store)
+    if is_local and options.name is None:
+        options = _with_settings(project, options)
+    if is_local and modes.is_sqlite(options.to):
         modes.refuse(context, modes.RESTORE_SQLITE)
     _check_selection(context, options)
     if options.target_points or (options.table and modes.given(context, "target")):
         options = replace(options, wal_archive=True)
-    if options.store is None:
+    if not is_local:
         _restore_in_kubernetes(context, options)
     else:
         _restore_from_store(context, options)
 
 
+def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
+    """Without a destination, the project's database is replaced. Both engines confirm that first."""
+    from matriarch.cli.standalone.context import StoreAccess
+
+    if options.store is None:
+        require_name_for_namespace(None, options.namespace)
+    options = replace(options, allow_unencrypted=not StoreAccess(options).encrypts)
+    if options.to or options.to_directory or (choice := project.database(None)) is None:
+        return options
+    if modes.is_sqlite(choice.url) or options.table:
+        return replace(options, to=choice.url)
+    # Selecting it by name keeps the backup of another database, and the server's other databases, out of this.
+    databases = options.database or choice.names or usage("DATABASE_URL names no database. Add --to or --database.")
+    if databases == ["postgres"]:
+        warn("For a superuser, the database postgres stays as it is, and the backup becomes postgres_restored.")
+    return replace(options, to=choice.url, in_place=True, database=databases)
+
+
 def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
     if options.database and not all(options.database):
         usage("--database needs a name.")
-    if options.database and len(options.database) > 1 and (options.table or options.store is None):
+    if options.database and len(options.database) > 1 and (options.table or options.name is not None):
         usage("With NAME or --table, --database can be given only once.")
     if options.table or options.into_schema is not None:
         if not options.table or not options.into_schema:
             usage("Specify both --table T and --into-schema S.")
         modes.refuse(context, modes.RESTORE_TABLES)
-    elif options.folder is not None and options.store is not None:
+    elif options.folder is not None and options.name is None:
         usage("--folder requires --table.")
     if options.accept_data_loss and (options.name is None or not options.in_place):
         usage("--accept-data-loss requires the NAME of a lost shard, and --in-place.")
@@ -87,7 +114,7 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
     name, in_place, application = options.name, options.in_place, options.application
     source = (options.source or "latest") if options.table else options.source
     if name is None or source is None:
-        usage("Specify NAME and --from BACKUP for Kubernetes, or --store S and --to URL.")
+        usage(f"Specify NAME and --from BACKUP for Kubernetes, or --store S and --to URL. {OR_INIT}")
     if not options.table and in_place == (options.new is not None):
         usage("Specify either --as NEW, for a new cluster, or --in-place.")
     modes.refuse(context, modes.RESTORE)
@@ -118,7 +145,8 @@ def drill(context: typer.Context, options: DrillOptions) -> None:
     """
     from matriarch.cli.commands.backups import drill as drills
 
-    if (options.schedule is None) == (options.store is None):
+    in_project = not (options.schedule or options.namespace) and Project.find().has_store
+    if (options.schedule is None) == (options.store is None) and not in_project:
         usage("Specify either SCHEDULE, for a BackupSchedule in Kubernetes, or --store.")
     modes.refuse_unused_kubeconfig(options.schedule)
     if options.schedule is None:

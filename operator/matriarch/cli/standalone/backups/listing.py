@@ -13,6 +13,7 @@ from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import VerifyOptions
 from matriarch.cli.options import StoreOptions
+from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import Exit, note, show, show_json
@@ -42,7 +43,11 @@ class _State(NamedTuple):
 
 
 def backups(options: StoreOptions) -> None:
-    access, as_json = StoreAccess(options), options.as_json
+    StoreAccess(options).in_each_store(lambda access: _list(access, options))
+
+
+def _list(access: StoreAccess, options: StoreOptions) -> None:
+    as_json = options.as_json
 
     def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
         keys, store = access.keys, access.open_checked()
@@ -76,7 +81,7 @@ def backups(options: StoreOptions) -> None:
     elif elsewhere:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
         for folder, summary in elsewhere.items():
-            show(f"{str(options.store).rstrip('/')}/{folder}")
+            show(f"{(options.store or address(access.spec)).rstrip('/')}/{folder}")
             note(f"  {_folder_text(summary)}")  # on stderr, because scripts read the addresses
         raise SystemExit(Exit.NOT_FOUND)
     else:
@@ -148,12 +153,12 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
 
 
 def verify(options: VerifyOptions) -> None:
-    access, against = StoreAccess(options, options.max_rate), options.against
+    access, against = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate), options.against
     tracker, stop = access.tracker, access.stop
     file = sqlite_path(against) if against is not None and modes.is_sqlite(against) else None
     store = access.call(access.open_cluster, "looking for backups")
     keys, name = access.keys, options.backup_id or "latest"
-    opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, options.allow_unencrypted))
+    opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, not access.encrypts))
     below: list[str] = []
     differences, reach = {}, None
     if against is not None:

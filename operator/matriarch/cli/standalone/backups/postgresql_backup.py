@@ -14,8 +14,8 @@ from matriarch.jobs.spec import BackupTask
 from matriarch.sql.server import Server
 
 
-def backup(url: str, options: BackupOptions) -> None:
-    server, access = Server.from_url(url), StoreAccess(options, options.max_rate)
+def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
+    server = Server.from_url(url)
     if options.pgdata is None:
         _logical(server, access, options)
     else:

@@ -22,7 +22,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
 
 _NO_KEY = """\
-Backups are encrypted, and no key was given. If you have no key yet, create one:
+Backups are encrypted, and no key was given. If you have no key yet, run `matriarch init`, or create one:
 
     (umask 077; set -C; openssl rand -hex 32 > ~/matriarch.key)
 
@@ -30,8 +30,8 @@ Then add --key-file ~/matriarch.key to this command, or set BACKUP_ENCRYPTION_KE
 Keep a copy of the key elsewhere: no backup can be restored without it. --unencrypted stores a backup without a key."""
 
 
-def backup(url: str, options: BackupOptions) -> None:
-    path, access = sqlite_path(url), StoreAccess(options, options.max_rate)
+def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
+    path = sqlite_path(url)
     with database.translate_errors(path):
         require_file(path)
     if not access.keys and not options.unencrypted:
@@ -52,7 +52,7 @@ def backup(url: str, options: BackupOptions) -> None:
 
 
 def restore(url: str, options: RestoreOptions) -> None:
-    path, access = sqlite_path(url), StoreAccess(options, options.max_rate)
+    path, access = sqlite_path(url), StoreAccess.for_reading(options, options.backup_id, options.max_rate)
 
     def prepare() -> tuple[Store, OpenedManifest, bool]:
         keys, store = access.keys, access.open_cluster()

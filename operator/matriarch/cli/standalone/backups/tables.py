@@ -26,7 +26,7 @@ from matriarch.sql.server import Server
 
 def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions) -> None:
     target = options.recovery_target() if options.wal_archive else None
-    access, database = StoreAccess(options, options.max_rate), options.only_database
+    access, database = StoreAccess.for_reading(options, options.backup_id, options.max_rate), options.only_database
     keys, stop, tracker = access.keys, access.stop, access.tracker
     scratch = (options.folder or Path(tempfile.gettempdir())).absolute()
     task = TablesTask(

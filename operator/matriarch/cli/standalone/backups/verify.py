@@ -79,8 +79,11 @@ class _Verifier:
 
 
 def verify_all(options: VerifyOptions) -> None:
-    access = StoreAccess(options, options.max_rate)
-    reading = _Verifier(access.keys, options.allow_unencrypted, access.tracker, access.stop)
+    StoreAccess(options, options.max_rate).in_each_store(lambda access: _verify_store(access, options))
+
+
+def _verify_store(access: StoreAccess, options: VerifyOptions) -> None:
+    reading = _Verifier(access.keys, not access.encrypts, access.tracker, access.stop)
 
     async def work() -> list[str]:
         top = await asyncio.to_thread(access.open_checked)

@@ -1,23 +1,20 @@
-"""Typed access to the imported variables, with a record of what was defaulted or left out."""
+"""Typed access to the BACKUP_* and REPLICATION_* variables, with a record of what was defaulted or left out."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from matriarch.common.errors import Refused
 
-Object = dict[str, Any]
-
 PREFIXES = ("BACKUP_", "REPLICATION_")
-_BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
+BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
 
 
 @dataclass(slots=True)
 class Notes:
-    """What the user should know about a translation. No entry contains a secret."""
+    """What the user should know about the settings. No entry contains a secret."""
 
     defaulted: list[str] = field(default_factory=list)
     untranslated: list[str] = field(default_factory=list)
@@ -47,9 +44,9 @@ class Settings:
 
     def is_on(self, name: str) -> bool:
         value = self.text(name, "true")
-        if value.lower() not in _BOOLEANS:
+        if value.lower() not in BOOLEANS:
             raise bad_value(f"{name} must be true or false, not {quoted(value)}.")
-        return _BOOLEANS[value.lower()]
+        return BOOLEANS[value.lower()]
 
     def number(self, name: str, default: int, least: int, most: int, unit: str) -> int:
         value = self.text(name, str(default))
@@ -65,8 +62,3 @@ def quoted(value: str) -> str:
 
 def bad_value(message: str) -> Refused:
     return Refused(message, reason="BadValue")
-
-
-def manifest(kind: str, name: str, **content: Any) -> Object:
-    version = "v1" if kind == "Secret" else "matriarch.dev/v1alpha1"
-    return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, **content}

@@ -1,6 +1,6 @@
 """Parse `.env` files as dotenv libraries, shells and Windows editors write them. Pure.
 
-Only BACKUP_* and REPLICATION_* lines must be valid, because the rest of the file belongs to the application. Messages
+Only the lines that a command uses must be valid, because the rest of the file belongs to the application. Messages
 name the line and never quote it, since it may hold a secret.
 """
 
@@ -11,9 +11,9 @@ import json
 import re
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from matriarch.cli.settings_import.settings import PREFIXES, bad_value
+from matriarch.cli.settings.variables import PREFIXES, bad_value
 
 _ASSIGNMENT = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([A-Za-z_][\w.-]*)[^\S\n]*(?:=|:(?=\s))([^\S\n]*)")
 _END = r"[^\S\n]*;?[^\S\n]*(?:#.*)?$"
@@ -37,43 +37,69 @@ class _Assignment:
     quote: str = ""
 
 
-def parse_env_files(
-    files: Iterable[tuple[str, bytes]], environment: Mapping[str, str]
-) -> tuple[dict[str, str], list[str]]:
-    """Return the BACKUP_* and REPLICATION_* variables in the named contents, and warnings. The last value wins.
+@dataclass(frozen=True, slots=True)
+class Variable:
+    name: str
+    text: str = field(repr=False)
+    file: str | None = None  # None for the environment
+    line: int = 0
+    problem: str | None = None
+    has_bare_hash: bool = False  # Some libraries would start a comment there.
 
-    `${NAME}` is replaced from earlier lines, then from `environment`. Raises Refused (BadValue).
-    """
-    variables: dict[str, str] = {}
-    warnings = []
+    @property
+    def where(self) -> str:
+        return f"{self.file}, line {self.line}"
+
+    @property
+    def value(self) -> str:
+        """Raises Refused (BadValue) if the line is invalid."""
+        if self.problem is not None:
+            raise bad_value(f"{self.where}: {self.name} {self.problem}")
+        return self.text
+
+
+def read_variables(
+    files: Iterable[tuple[str, bytes]], environment: Mapping[str, str], *, environment_wins: bool = False
+) -> Iterator[Variable]:
+    """Yield every assignment in the named contents. `${NAME}` comes from earlier lines or from `environment`."""
+    earlier: dict[str, str] = {}
+    scope = ChainMap(dict(environment), earlier) if environment_wins else ChainMap(earlier, dict(environment))
     for path, content in files:
         for found in _assignments(_decode(content)):
             name = found.name.upper() if found.name.upper().startswith(PREFIXES) else found.name
-            where = f"{path}, line {found.line}"
-            value = _expand(found, ChainMap(variables, dict(environment)))
-            if name.startswith(PREFIXES):
-                _require_value(found, value, f"{where}: {name}")
-                if variables.get(name, value) != value:
-                    warnings.append(f"{where} overrides an earlier value of {name}.")
-                if not found.quote and "#" in (found.value or ""):
-                    warnings.append(
-                        f"{where}: the # in {name} is part of the value. A comment needs a space before it."
-                    )
-            if value is not None:
-                variables[name] = value
-    return {name: value for name, value in variables.items() if name.startswith(PREFIXES)}, warnings
+            if (value := _expand(found, scope)) is not None:
+                earlier[name] = value
+            has_bare_hash = not found.quote and "#" in (found.value or "")
+            yield Variable(name, value or "", path, found.line, _problem(found, value), has_bare_hash)
 
 
-def _require_value(found: _Assignment, value: str | None, what: str) -> None:
+def parse_env_files(
+    files: Iterable[tuple[str, bytes]], environment: Mapping[str, str]
+) -> tuple[dict[str, str], list[str]]:
+    """Return the BACKUP_* and REPLICATION_* values, and warnings. The last value wins. Raises Refused (BadValue)."""
+    values: dict[str, str] = {}
+    warnings = []
+    for each in read_variables(files, environment):
+        if each.name.startswith(PREFIXES):
+            if values.get(each.name, each.value) != each.value:
+                warnings.append(f"{each.where} overrides an earlier value of {each.name}.")
+            if each.has_bare_hash:
+                warnings.append(
+                    f"{each.where}: the # in {each.name} is part of the value. A comment needs a space before it."
+                )
+            values[each.name] = each.value
+    return values, warnings
+
+
+def _problem(found: _Assignment, value: str | None) -> str | None:
     if found.value is None:
-        raise bad_value(f"{what} cannot be read. Write NAME=VALUE, and close any quote at the end of the value.")
+        return "cannot be read. Write NAME=VALUE, and close any quote at the end of the value."
     if value is None:
-        raise bad_value(
-            f"{what} refers to an unset variable or runs a command. Write the value itself, in single quotes if it "
+        return (
+            "refers to an unset variable or runs a command. Write the value itself, in single quotes if it "
             "contains a $."
         )
-    if _UNDECODABLE.search(value):
-        raise bad_value(f"{what} is not valid UTF-8. Save the file as UTF-8.")
+    return "is not valid UTF-8. Save the file as UTF-8." if _UNDECODABLE.search(value) else None
 
 
 def _decode(content: bytes) -> str:
@@ -94,7 +120,7 @@ def _assignments(text: str) -> Iterator[_Assignment]:
         if match := _ASSIGNMENT.match(text, start):
             value, quote, end = _read_value(text, match.end(), after_space=bool(match[2]))
             yield _Assignment(line, match[1], value, quote)
-        elif setting := re.match(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+)", text[start:end]):
+        elif setting := re.match(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+|(?<![${])DATABASE_URL\b)", text[start:end]):
             yield _Assignment(line, setting[1], None)
         line += text.count("\n", start, end) + 1
         start = end + 1

@@ -1,0 +1,166 @@
+"""Interpret and validate the BACKUP_* variables. Pure. Every function raises Refused for an invalid value.
+
+An unset variable keeps the default that it had in the applications that use these variables.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from matriarch.cli.settings.variables import Settings, bad_value, quoted
+from matriarch.common.errors import Refused
+from matriarch.repository.crypto import passphrase
+from matriarch.repository.crypto.key_text import KEY_BYTES
+from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
+from matriarch.repository.stores import azure_credentials
+
+NAMES = frozenset(
+    f"BACKUP_{name}"
+    for name in (
+        "SCHEDULE", "RETENTION_DAYS", "COMPRESSION", "ENCRYPTION", "ENCRYPTION_KEY", "LOCAL", "S3_BUCKET", "S3_REGION",
+        "S3_ACCESS_KEY", "S3_SECRET_KEY", "GCS_BUCKET", "GCS_PROJECT_ID", "GCS_KEY_FILE",
+        "AZURE_ACCOUNT", "AZURE_CONTAINER", "AZURE_KEY", "AZURE_SAS_TOKEN", "AZURE_CONNECTION_STRING",
+    )
+)  # fmt: skip
+LOCAL_NAMES = frozenset({"BACKUP_STORE", "BACKUP_KEY_FILE", "BACKUP_S3_ENDPOINT", "BACKUP_NOTIFY_URL"})
+"""The settings that apply only without Kubernetes."""
+DEFAULT_SCHEDULE = "0 2 * * *"
+_AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZURE_CONNECTION_STRING")
+
+# The CLI does not depend on the API's models. A test compares this with `api.backup.rules`.
+CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"
+_CRON_LIMITS = (59, 23, 31, 12, 7)
+_CRON_MACROS = {
+    "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class S3Settings:
+    bucket: str
+    region: str | None
+    keys: tuple[str, str] | None = field(repr=False)  # the access key ID and the secret key
+
+
+@dataclass(frozen=True, slots=True)
+class GcsSettings:
+    bucket: str
+    project: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class AzureSettings:
+    account: str
+    container: str
+    endpoint: str | None
+    credential: str | None = field(repr=False)
+
+
+def retention_days(settings: Settings) -> int:
+    return settings.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days")
+
+
+def parse_cron(text: str) -> str:
+    fields = _CRON_MACROS.get(text.lower(), text).split()
+    if len(fields) == 6 and fields[0].isdecimal():  # node-cron puts the second first.
+        fields = fields[1:]
+    cron = " ".join(fields)
+    if (
+        len(cron) > 120
+        or not re.fullmatch(CRON_FORM, cron)
+        or any(
+            int(number) > limit
+            for part, limit in zip(fields, _CRON_LIMITS, strict=True)
+            for number in re.findall(r"(?<![/\d])\d+", part)
+        )
+    ):
+        raise bad_value(
+            "BACKUP_SCHEDULE must be a cron expression (minute, hour, day of the month, month, day of the week), "
+            f"such as 0 2 * * *, not {quoted(text)}."
+        )
+    return cron
+
+
+def read_s3(settings: Settings) -> S3Settings | None:
+    bucket = _bucket(settings, "BACKUP_S3_BUCKET", "BACKUP_S3_REGION", r"[a-z0-9][-.a-z0-9]{1,61}[a-z0-9]")
+    if bucket is None:
+        return None
+    access, key = settings.given.get("BACKUP_S3_ACCESS_KEY"), settings.given.get("BACKUP_S3_SECRET_KEY")
+    if bool(access) != bool(key):
+        raise bad_value(
+            "Only one of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY is set. Set both, or neither for an IAM role."
+        )
+    region = settings.matching("BACKUP_S3_REGION", r"\S{1,64}", "a region, such as eu-central-1")
+    return S3Settings(bucket, region, (access, key) if access and key else None)
+
+
+def read_gcs(settings: Settings) -> GcsSettings | None:
+    bucket = _bucket(settings, "BACKUP_GCS_BUCKET", "BACKUP_GCS_PROJECT_ID", r"[a-z0-9][-_.a-z0-9]{1,220}[a-z0-9]")
+    if bucket is None:
+        return None
+    project = settings.matching("BACKUP_GCS_PROJECT_ID", r"[a-z]([-a-z0-9.:]{0,62}[a-z0-9])?", "a project ID")
+    return GcsSettings(bucket, project)
+
+
+def read_azure(settings: Settings) -> AzureSettings | None:
+    given = [name for name in _AZURE_CREDENTIALS if name in settings.given]
+    container = settings.matching("BACKUP_AZURE_CONTAINER", azure_credentials.CONTAINER, "a container name")
+    if container is None:
+        if given:
+            raise bad_value(f"{given[0]} is set, but BACKUP_AZURE_CONTAINER is not. Set it to the container's name.")
+        if "BACKUP_AZURE_ACCOUNT" in settings.given:
+            settings.notes.untranslated.append(
+                "BACKUP_AZURE_ACCOUNT is ignored: BACKUP_AZURE_CONTAINER is not set, so no backups are stored there."
+            )
+        return None
+    if len(given) > 1:
+        raise bad_value(f"Both {given[0]} and {given[1]} are set. Unset one of them.")
+    account = settings.matching("BACKUP_AZURE_ACCOUNT", azure_credentials.ACCOUNT, "a storage account name")
+    endpoint = None
+    if given:
+        try:
+            credential = azure_credentials.parse_credential(settings.given[given[0]], given[0])
+        except Refused as error:
+            raise bad_value(str(error)) from None
+        account, endpoint = account or credential.account, credential.endpoint
+        if credential.account not in (None, account):
+            raise bad_value(f"{given[0]} is for another account than BACKUP_AZURE_ACCOUNT. Correct one of them.")
+    if account is None:
+        raise bad_value("BACKUP_AZURE_CONTAINER is set, but BACKUP_AZURE_ACCOUNT is not. Set it to the account's name.")
+    return AzureSettings(account, container, endpoint, settings.given[given[0]] if given else None)
+
+
+def _bucket(settings: Settings, name: str, location: str, pattern: str) -> str | None:
+    """Return the bucket name in the variable `name`, or None if it is unset.
+
+    Credentials without a bucket are rejected, because the user evidently wants backups there. The region or project
+    variable `location` is ignored instead, because it is often set for everything in that cloud.
+    """
+    if name not in settings.given:
+        related = [other for other in settings.names(name.removesuffix("BUCKET")) if other in NAMES]
+        if credentials := [other for other in related if other != location]:
+            raise bad_value(f"{credentials[0]} is set, but {name} is not. Set it to the bucket's name.")
+        if related:
+            settings.notes.untranslated.append(
+                f"{location} is ignored: {name} is not set, so no backups are stored there."
+            )
+    return settings.matching(name, pattern, "a bucket name in lower case, without a scheme or path")
+
+
+def stored_key(text: str) -> str:
+    """Return BACKUP_ENCRYPTION_KEY as a key file would hold it. Text that is not a key becomes a passphrase."""
+    try:
+        parse_key(text)
+    except Refused:
+        if text.startswith((passphrase.PREFIX, "x25519-public:", "x25519-private:")):
+            raise
+        text = passphrase.PREFIX + text.strip()
+        if len(text.encode(errors="surrogateescape")) == KEY_BYTES:  # This length would make it a raw key.
+            text += "\n"
+    return text
+
+
+def parse_key(text: str) -> Kek:
+    return Kek.parse(text.encode(errors="surrogateescape"), origin=ENVIRONMENT)

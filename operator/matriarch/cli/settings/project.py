@@ -1,0 +1,200 @@
+"""Find a command's settings: the environment, then the project's `matriarch.env`, then the application's `.env`.
+
+Flags come before all three. `.env` was written for the application, so in a folder without `matriarch.env` it only
+supplies what a command could not run without. Nothing is copied into the process's environment.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Literal
+
+from matriarch.cli.settings.env_file import Variable, read_variables
+from matriarch.cli.settings.variables import bad_value, quoted
+from matriarch.cli.terminal import note, printable, usage, warn
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.errors import Refused
+
+PROJECT_FILE = "matriarch.env"
+PRIVATE_FOLDER = Path(".matriarch")
+"""Holds what must stay out of Git: the key, the local store, and a URL that may have a password."""
+PROJECT_NAMES = frozenset({"DATABASE_URL", "DATABASE_URL_FILE", "MATRIARCH_MIGRATIONS", "MATRIARCH_TOOL"})
+NO_DATABASE = "No database is given. Run `matriarch init` in your project, add --url, or export DATABASE_URL."
+_MAX_FILE_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseChoice:
+    url: str = field(repr=False)
+    file: str | None = None
+    """The file that named the database. A command must then confirm before it replaces or erases data."""
+
+    @property
+    def address(self) -> str:
+        """Identifies the database in messages, without user and password."""
+        if is_sqlite_url(self.url):
+            return str(sqlite_path(self.url))
+        from matriarch.sql.server import Server
+
+        server = Server.from_url(self.url)
+        return f"{server.address}/{server.database or ''}"
+
+    @property
+    def names(self) -> list[str]:
+        """The PostgreSQL database in the URL. For an application, `/postgres` does not mean the whole server."""
+        from matriarch.sql.url import parse_url
+
+        name = None if is_sqlite_url(self.url) else parse_url(self.url).settings.get("dbname")
+        return [name] if name else []
+
+
+@dataclass(frozen=True)
+class Project:
+    root: Path
+    is_initialized: bool = False
+    env_files: tuple[str, ...] = ("prisma/.env", ".env")  # The last one wins.
+
+    @staticmethod
+    def find() -> Project:
+        """Return the nearest folder of this repository that has the project's file, or else the working directory."""
+        with contextlib.suppress(OSError):  # After `sudo -u`, the working directory is often unreadable.
+            here = Path.cwd()
+            for folder in (here, *here.parents):
+                if folder != here and folder.stat().st_mode & stat.S_IWOTH:  # Any user could put a file there.
+                    break
+                if (folder / PROJECT_FILE).is_file():
+                    return Project(folder, is_initialized=True)
+                if (folder / ".git").exists():
+                    break
+            return Project(here)
+        return Project(Path(), env_files=())
+
+    def beside_flags(self) -> Project:
+        """Return the settings for a command line that is complete without `.env`."""
+        return self if self.is_initialized else replace(self, env_files=())
+
+    @cached_property
+    def _from_files(self) -> list[dict[str, Variable]]:
+        contents = []
+        for name in (*self.env_files, *([PROJECT_FILE] if self.is_initialized else [])):
+            try:
+                if (self.root / name).is_file():  # `.env` is also a common name for a virtual environment.
+                    contents.append((name, read_file(self.root / name)))
+            except (OSError, Refused) as error:
+                problem = f"Cannot read {name}: {error.strerror}." if isinstance(error, OSError) else str(error)
+                if self.is_initialized:
+                    raise bad_value(problem) from None
+                warn(problem)
+        found = list(read_variables(contents, os.environ, environment_wins=True))
+        return [{each.name: each for each in found if each.file == name} for name, _ in reversed(contents)]
+
+    def _layers(self) -> Iterator[dict[str, Variable]]:
+        yield {name: Variable(name, value) for name, value in os.environ.items()}
+        yield from self._from_files
+
+    def lookup(self, *names: str) -> Variable | None:
+        """Return the one of these variables that takes precedence. An empty one counts as unset."""
+        found = (layer[name] for layer in self._layers() for name in names if name in layer)
+        return next((each for each in found if each.problem or each.text.strip()), None)
+
+    def get(self, *names: str) -> str | None:
+        return found.value.strip() if (found := self.lookup(*names)) else None
+
+    def values(self, names: Iterable[str]) -> dict[str, str]:
+        return {name: value for name in names if (value := self.get(name))}
+
+    def names(self, prefixes: str | tuple[str, ...]) -> list[str]:
+        found = {name for layer in self._layers() for name in layer if name.startswith(prefixes)}
+        return sorted(filter(self.lookup, found))
+
+    @property
+    def saved_names(self) -> list[str]:
+        return list(self._from_files[0]) if self.is_initialized else []
+
+    def path(self, variable: Variable, text: str | None = None) -> Path:
+        """Resolve a variable's path, or `text` from it. In a file, a relative path starts at the project's root."""
+        path = Path(os.path.expanduser(text or variable.value.strip()))  # noqa: PTH111 - Path's raises for ~unknown
+        return self.root / path if variable.file else path.absolute()
+
+    def database(self, flag: str | None, *, quiet: bool = False) -> DatabaseChoice | None:
+        """Return the database of --url or of the settings, and report one that comes from a file."""
+        if url := flag or os.environ.get("DATABASE_URL"):
+            return DatabaseChoice(url)
+        if (found := self.lookup("DATABASE_URL", "DATABASE_URL_FILE")) is None:
+            return None
+        url, file = found.value.strip(), found.file
+        if found.name == "DATABASE_URL_FILE":
+            try:
+                url, file = read_file(self.path(found)).decode(errors="replace").strip(), url
+            except OSError as error:  # as in a fresh clone
+                if not quiet:
+                    warn(f"Cannot read DATABASE_URL_FILE, {quoted(url)}: {error.strerror}.")
+                return None
+        try:
+            if is_sqlite_url(url):
+                with contextlib.chdir(self.root):
+                    url = f"file:{sqlite_path(url)}"
+            choice = DatabaseChoice(url, file)
+            address = choice.address
+        except Refused as error:
+            raise Refused(f"DATABASE_URL in {file}: {error}", reason=error.reason) from None
+        if not quiet:
+            note(printable(f"using the database {address} from {file}"))
+        return choice
+
+    def require_database(self, flag: str | None) -> DatabaseChoice:
+        return self.database(flag) or usage(NO_DATABASE)
+
+    @property
+    def has_store(self) -> bool:
+        """Whether the settings ask for backups. An exported key alone does not: it also serves any --store."""
+        if self.is_initialized:
+            return True
+        places = ("BACKUP_STORE", "BACKUP_LOCAL", "BACKUP_S3_BUCKET", "BACKUP_GCS_BUCKET", "BACKUP_AZURE_CONTAINER")
+        key, schedule = self.lookup("BACKUP_ENCRYPTION_KEY"), self.lookup("BACKUP_SCHEDULE")
+        return bool(self.lookup(*places) or (key and key.file) or (schedule and schedule.text.lower() != "off"))
+
+    @property
+    def may_have_backups(self) -> bool:
+        """Like `has_store`, but False if the only store is the project's own directory, and this clone lacks it."""
+        elsewhere = self.lookup("BACKUP_STORE", "BACKUP_S3_BUCKET", "BACKUP_GCS_BUCKET", "BACKUP_AZURE_CONTAINER")
+        return elsewhere is not None or (self.has_store and self.local_store.exists())
+
+    @property
+    def local_store(self) -> Path:
+        return self.root / PRIVATE_FOLDER / "backups"
+
+    @property
+    def migrations(self) -> Path | None:
+        found = self.beside_flags().lookup("MATRIARCH_MIGRATIONS")
+        return Path(os.path.relpath(self.path(found))) if found else None
+
+    @property
+    def tool(self) -> Literal["prisma", "sql"] | None:
+        if (tool := self.beside_flags().get("MATRIARCH_TOOL")) is None:
+            return None
+        if tool.lower() not in ("prisma", "sql"):
+            raise bad_value(f"MATRIARCH_TOOL must be prisma or sql, not {quoted(tool)}.")
+        return "sql" if tool.lower() == "sql" else "prisma"
+
+
+def read_file(path: Path) -> bytes:
+    """Read a settings file. Raises OSError and Refused."""
+    with path.open("rb") as file:
+        content = file.read(_MAX_FILE_BYTES + 1)
+    if len(content) > _MAX_FILE_BYTES:
+        raise Refused(f"{path} is larger than 1 MiB, so it is not a settings file. Check the path.", reason="Usage")
+    return content
+
+
+def make_private_folder(folder: Path) -> None:
+    """Create the folder with an ignore file of its own, which also holds in a repository that is created later."""
+    folder.mkdir(mode=0o700, exist_ok=True)
+    if not (ignore := folder / ".gitignore").exists():
+        ignore.write_text("*\n")

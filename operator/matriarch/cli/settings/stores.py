@@ -1,0 +1,166 @@
+"""Choose the stores and keys of a command that works without Kubernetes, and name the settings that it does not use."""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from matriarch.cli.settings import backup
+from matriarch.cli.settings.project import PROJECT_NAMES, Project, read_file
+from matriarch.cli.settings.store_url import parse_store
+from matriarch.cli.settings.variables import Settings, bad_value, quoted
+from matriarch.cli.terminal import warn
+from matriarch.common.errors import Refused
+from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
+from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, StoreSpec
+from matriarch.repository.stores import azure_credentials
+from matriarch.repository.stores.credentials import in_memory
+
+NO_STORE = "No store is given. Run `matriarch init` in your project, or add --store."
+BUCKET_PREFIXES = ("BACKUP_S3_", "BACKUP_GCS_", "BACKUP_AZURE_")
+STORE_PREFIXES = (*BUCKET_PREFIXES, "BACKUP_STORE", "BACKUP_LOCAL")
+KEY_NAMES = (ENVIRONMENT, "BACKUP_KEY_FILE")
+_KNOWN = backup.NAMES | backup.LOCAL_NAMES | PROJECT_NAMES
+_CLOUD_LOGINS = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE", "GOOGLE_APPLICATION_CREDENTIALS", *azure_credentials.VARIABLES)
+
+
+def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> tuple[StoreSpec, ...]:
+    """Return the store of --store, or else all configured ones, directories first. Raises Refused if there is none."""
+    if flag is not None:
+        spec = parse_store(flag, endpoint)
+        if spec.local is None and (project.is_initialized or not any(map(os.environ.get, _CLOUD_LOGINS))):
+            with contextlib.suppress(Refused):  # Settings for other stores must not stop this command.
+                spec = _with_access(spec, configured_buckets(project.beside_flags(), endpoint))
+        return (spec,)
+    if not project.has_store:
+        raise Refused(NO_STORE, reason="Usage")
+    buckets = configured_buckets(project, endpoint)
+    stores = [_with_access(spec, buckets) for spec in _listed_stores(project, endpoint)]
+    if (not stores or project.lookup("BACKUP_LOCAL")) and is_on(project, "BACKUP_LOCAL"):
+        stores += [] if any(each.local for each in stores) else [_directory(project.local_store)]
+    stores += [bucket for bucket in buckets if _bucket_of(bucket) not in map(_bucket_of, stores)]
+    if not stores:
+        raise Refused("No backup store is configured: BACKUP_LOCAL is off and no bucket is set.", reason="NoStore")
+    return tuple(sorted(dict.fromkeys(stores), key=lambda each: each.local is None))
+
+
+def address(spec: StoreSpec) -> str:
+    """Return the store as --store takes it."""
+    if bucket := spec.s3 or spec.gcs:
+        return f"{'s3' if spec.s3 else 'gs'}://{bucket.bucket}/{bucket.prefix}".rstrip("/")
+    if spec.azure:
+        return f"azure://{spec.azure.account}/{spec.azure.container}/{spec.azure.prefix}".rstrip("/")
+    assert spec.local is not None
+    return spec.local.path
+
+
+def _directory(path: Path) -> StoreSpec:
+    return StoreSpec(local=LocalStore(path=str(path)))
+
+
+def _listed_stores(project: Project, endpoint: str | None) -> list[StoreSpec]:
+    if (found := project.lookup("BACKUP_STORE")) is None:
+        return []
+    stores = []
+    for text in filter(None, map(str.strip, found.value.split(","))):
+        try:
+            spec = parse_store(text, _s3_endpoint(project, endpoint) if text.startswith("s3:") else endpoint)
+        except Refused as error:
+            raise bad_value(str(error).replace("--store", found.name)) from None
+        is_path = spec.local is not None and not text.startswith("file:/")
+        stores.append(_directory(project.path(found, text.removeprefix("file:"))) if is_path else spec)
+    return stores
+
+
+def _s3_endpoint(project: Project, flag: str | None) -> str | None:
+    return flag or project.get("BACKUP_S3_ENDPOINT") or project.get("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+
+
+def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec]:
+    """Return the stores of BACKUP_S3_*, BACKUP_GCS_* and BACKUP_AZURE_*. Raises Refused."""
+    settings, stores = Settings(project.values(_KNOWN.intersection(project.names(BUCKET_PREFIXES)))), []
+    if s3 := backup.read_s3(settings):
+        secrets = in_memory({"access-key": s3.keys[0], "secret-key": s3.keys[1]}) if s3.keys else ""
+        url = _s3_endpoint(project, endpoint)
+        stores.append(StoreSpec(s3=S3Store(bucket=s3.bucket, region=s3.region, endpoint=url, credentials=secrets)))
+    if gcs := backup.read_gcs(settings):
+        url, secrets = endpoint or project.get("STORAGE_EMULATOR_HOST"), _gcs_credentials(project)
+        bucket = GcsStore(bucket=gcs.bucket, project=gcs.project, endpoint=url, credentials=secrets)
+        stores.append(StoreSpec(gcs=bucket))
+    if azure := backup.read_azure(settings):
+        secrets = in_memory({azure_credentials.CREDENTIAL_FILE: azure.credential}) if azure.credential else ""
+        url = endpoint or azure.endpoint or project.get("AZURE_STORAGE_SERVICE_ENDPOINT")
+        container = AzureStore(account=azure.account, container=azure.container, endpoint=url, credentials=secrets)
+        stores.append(StoreSpec(azure=container))
+    return stores
+
+
+def _gcs_credentials(project: Project) -> str:
+    if (found := project.lookup("BACKUP_GCS_KEY_FILE")) is None:
+        return ""
+    try:
+        return in_memory({"key.json": read_file(project.path(found)).decode("utf-8-sig", "replace")})
+    except OSError as error:
+        message = f"Cannot read {found.name}, {quoted(found.value)}: {error.strerror}. Correct the path."
+        raise bad_value(message) from None
+
+
+def _bucket_of(spec: StoreSpec) -> tuple[object, ...]:
+    azure = spec.azure
+    return spec.s3 and spec.s3.bucket, spec.gcs and spec.gcs.bucket, azure and (azure.account, azure.container)
+
+
+def _with_access(spec: StoreSpec, buckets: Sequence[StoreSpec]) -> StoreSpec:
+    """Give an address inside a configured bucket the endpoint and the credentials of that bucket."""
+    bucket = next((each for each in buckets if _bucket_of(each) == _bucket_of(spec)), None)
+    if bucket and bucket.s3 and (s3 := spec.s3):
+        return StoreSpec(s3=replace(bucket.s3, prefix=s3.prefix, as_of=s3.as_of, encryption=s3.encryption))
+    inside = spec.gcs or spec.azure
+    return bucket.below(inside.prefix) if bucket and inside else spec
+
+
+def is_on(project: Project, name: str) -> bool:
+    return Settings(project.values([name])).is_on(name)
+
+
+def read_keys(project: Project, files: Sequence[Path], *, required: bool = True) -> tuple[Kek, ...]:
+    """Return the keys of --key-file, followed by an exported one. Without either, return the project's key.
+
+    Unless it is `required`, the project's key file may be missing, as in a fresh clone.
+    """
+    keys = [Kek.read(path) for path in files]
+    found = Project(project.root, env_files=()).lookup(ENVIRONMENT) if files else project.lookup(*KEY_NAMES)
+    if found is not None and found.name == ENVIRONMENT:
+        if (stored := backup.stored_key(found.value)) != found.value:
+            warn(f"{ENVIRONMENT} is not a 32-byte key, so it is used as a passphrase.")
+        keys.append(backup.parse_key(stored))
+    elif found is not None and (required or os.access(project.path(found), os.R_OK)):
+        keys.append(Kek.read(project.path(found)))
+    return tuple({key.id: key for key in keys}.values())
+
+
+def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[str]:
+    """Describe the settings that have no effect. `overridden` are those that --store replaces."""
+    given, found = project.names("BACKUP_"), []
+    for name in sorted({*given, *project.saved_names} - _KNOWN):
+        similar = "".join(f" Did you mean {each}?" for each in difflib.get_close_matches(name.upper(), _KNOWN, 1, 0.8))
+        found.append(f"{name} is not a known setting, and is not used.{similar}")
+    if replaced := sorted(_KNOWN.intersection(overridden)):
+        found.append(f"Because --store is given, these settings are not used: {', '.join(replaced)}.")
+    for name, needed in (
+        ("BACKUP_S3_REGION", ("BACKUP_S3_BUCKET",)),
+        ("BACKUP_S3_ENDPOINT", ("BACKUP_S3_BUCKET", "BACKUP_STORE")),
+        ("BACKUP_GCS_PROJECT_ID", ("BACKUP_GCS_BUCKET",)),
+        ("BACKUP_AZURE_ACCOUNT", ("BACKUP_AZURE_CONTAINER",)),
+    ):
+        if name in given and name not in replaced and not project.lookup(*needed):
+            found.append(f"{name} is not used, because {needed[0]} is not set.")
+    if key := project.lookup(*KEY_NAMES):
+        found += [f"{name} is not used, because {key.name} is set." for name in {*KEY_NAMES} & {*given} - {key.name}]
+    if replication := project.names("REPLICATION_"):
+        found.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")
+    return found
