@@ -1,4 +1,4 @@
-"""Objects that CASCADE drops without naming them: a deploy warns, and a rehearsal counts them as lost."""
+"""Objects that CASCADE drops without naming them: a deploy warns, and a rehearsal reports them."""
 
 from __future__ import annotations
 
@@ -53,9 +53,7 @@ LOST_TRIGGER = Loss("Trigger", "t", "stamp")
 )
 def test_a_deploy_warns_of_each_object(postgresql: Project, sql: str, expected: set[Loss]) -> None:
     postgresql.prepare(START, sql, "SELECT 1")
-    applied, later = postgresql.deploy(
-        allow_destructive=["2"] if "DROP TABLE" in sql or "DROP g" in sql else []
-    ).applied
+    applied, later = postgresql.deploy().applied
     assert set(applied.side_effects) == expected
     assert (len(applied.warnings), later.warnings) == (len(expected), ())
 
@@ -80,3 +78,10 @@ def test_a_rehearsal_compares_with_the_start_of_the_deploy(
 ) -> None:
     postgresql.prepare(existing, *pending)
     assert [migration.losses for migration in postgresql.call(rehearse).migrations] == [(), ()]
+
+
+def test_a_rehearsal_stops_only_for_objects_that_guard_data(postgresql: Project) -> None:
+    postgresql.prepare(START, "DROP FUNCTION f CASCADE")
+    (found,) = postgresql.call(rehearse).migrations
+    assert sorted(loss.object_name for loss in found.losses) == ["t.n", "t.tenant"]
+    assert sorted(loss.object_name for loss in found.dropped) == ["positive.sign", "t.g", "t.once", "t.small", "v", "w"]

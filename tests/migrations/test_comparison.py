@@ -8,7 +8,8 @@ import pytest
 
 from matriarch.cli.standalone.migration_report import format_rehearsal
 from matriarch.common.errors import Refused
-from matriarch.migrations.comparison.tables import ChangedRows, open_comparison
+from matriarch.migrations.comparison.rows import ChangedRows
+from matriarch.migrations.comparison.tables import open_comparison
 from matriarch.migrations.database import open_database
 from matriarch.migrations.rehearsal import Loss, check_rehearsal, rehearse
 from tests.migrations.project import Project
@@ -26,7 +27,11 @@ def differences(project: Project) -> list[Loss | ChangedRows]:
     rehearsal = project.call(rehearse)
     assert rehearsal.failure is None
     assert not any(migration.not_compared for migration in rehearsal.migrations)
-    return [found for migration in rehearsal.migrations for found in (*migration.losses, *migration.changed)]
+    return [
+        found
+        for migration in rehearsal.migrations
+        for found in (*migration.losses, *migration.dropped, *migration.changed)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -34,18 +39,24 @@ def differences(project: Project) -> list[Loss | ChangedRows]:
     [
         (
             ["UPDATE t SET e = NULL; INSERT INTO t VALUES (4, 'd', 4)"],
-            [Loss("Values", "t", "e", 3), ChangedRows("t", 3)],
+            [Loss("Values", "t", "e", 3), ChangedRows("t", 3, ("e",))],
         ),
-        (["DELETE FROM t WHERE id > 1; INSERT INTO t (id) VALUES (2), (9)"], [Loss("Rows", "t", rows=2)]),
+        (
+            ["DELETE FROM t WHERE id > 1; INSERT INTO t (id) VALUES (2), (9)"],
+            [Loss("Rows", "t", rows=1), ChangedRows("t", 1, ("e",))],
+        ),
         (["DELETE FROM keyless WHERE n = 1; INSERT INTO keyless VALUES (1), (5)"], [Loss("Rows", "keyless", rows=1)]),
         (
             ["UPDATE t SET n = coalesce(n, 0); UPDATE keyless SET n = 2"],
-            [ChangedRows("keyless", 2), ChangedRows("t", 1)],
+            [ChangedRows("keyless", 2, ("n",)), ChangedRows("t", 1, ("n",))],
         ),
-        (["UPDATE t SET id = id + 10; INSERT INTO t (id) VALUES (1)"], [ChangedRows("t", 3)]),
-        (["INSERT INTO t VALUES (1, 'z', 1) ON CONFLICT (id) DO UPDATE SET e = 'z'"], [ChangedRows("t", 1)]),
+        (["UPDATE t SET id = id + 10; INSERT INTO t (id) VALUES (1)"], [ChangedRows("t", 3, ("id",))]),
+        (["INSERT INTO t VALUES (1, 'z', 1) ON CONFLICT (id) DO UPDATE SET e = 'z'"], [ChangedRows("t", 1, ("e",))]),
         (["ALTER TABLE t ADD x text; UPDATE t SET x = e", "ALTER TABLE t DROP x"], []),
-        (["INSERT INTO t (id) VALUES (4)", "DELETE FROM t WHERE id = 4; UPDATE t SET n = 1"], [ChangedRows("t", 2)]),
+        (
+            ["INSERT INTO t (id) VALUES (4)", "DELETE FROM t WHERE id = 4; UPDATE t SET n = 1"],
+            [ChangedRows("t", 2, ("n",))],
+        ),
         (
             ["INSERT INTO keyless SELECT id + 5 FROM t; DROP TABLE t", "DELETE FROM keyless WHERE n > 5"],
             [Loss("Table", "t", rows=3), Loss("Rows", "keyless", rows=3)],
@@ -67,7 +78,7 @@ def test_an_empty_database_has_nothing_to_lose(project: Project) -> None:
 
 def test_allowing_one_migration_does_not_allow_the_next_to_drop_the_moved_data(project: Project) -> None:
     project.prepare(
-        START, "ALTER TABLE t ADD x text; UPDATE t SET x = e; ALTER TABLE t DROP e;", "ALTER TABLE t DROP x"
+        START, "ALTER TABLE t ADD x text; UPDATE t SET x = upper(e); ALTER TABLE t DROP e;", "ALTER TABLE t DROP x"
     )
     rehearsal = project.call(rehearse)
     for allowed in ("2", "3"):
@@ -134,13 +145,22 @@ def test_changes_of_type(postgresql: Project) -> None:
         ([REBUILD.format(COUNTED, "*")], [Loss("Trigger", "t", "stamp"), Loss("Counter", "t")]),
         ([REBUILD.format(COUNTED, "*") + "UPDATE sqlite_sequence SET seq = 3;", TRIGGER], []),
         (["DROP TRIGGER stamp;" + REBUILD.format("id integer PRIMARY KEY, cost real", "*")], [Loss("Counter", "t")]),
-        ([REBUILD.format("id text, price text", "*") + TRIGGER], []),
-        ([REBUILD.format("id, price integer", "id, round(price)") + TRIGGER], [Loss("Precision", "t", "price", 1)]),
-        ([REBUILD.format("id, price, token", '*, "token"') + TRIGGER], [Loss("QuotedName", "t", "token")]),
-        (['UPDATE t SET price = "cost"'], [Loss("QuotedName", "t", "cost"), ChangedRows("t", 2)]),
+        ([REBUILD.format("id text PRIMARY KEY, price text", "*") + TRIGGER], []),
+        (
+            [REBUILD.format("id PRIMARY KEY, price integer", "id, round(price)") + TRIGGER],
+            [Loss("Precision", "t", "price", 1)],
+        ),
+        (
+            [REBUILD.format("id PRIMARY KEY, price, token", '*, "token"') + TRIGGER],
+            [Loss("QuotedName", "t", "token", target="token")],
+        ),
+        (
+            ['UPDATE t SET price = "cost"'],
+            [Loss("QuotedName", "t", "cost", target="price"), ChangedRows("t", 2, ("price",))],
+        ),
         (['INSERT INTO t (price) VALUES ("free"); UPDATE t SET price = 1 WHERE price = "none"'], []),
         (["INSERT INTO t VALUES (9, 9)", 'UPDATE t SET price = "free" WHERE id = 9'], []),
-        (["INSERT OR REPLACE INTO t VALUES (1, 2)"], [ChangedRows("t", 1)]),
+        (["INSERT OR REPLACE INTO t VALUES (1, 2)"], [ChangedRows("t", 1, ("price",))]),
     ],
 )
 def test_sqlite_rebuilds_and_quoted_names(sqlite: Project, files: list[str], expected: list[object]) -> None:
@@ -155,7 +175,8 @@ def test_sqlite_files_with_unusual_values_and_tables(sqlite: Project, encoding: 
     sqlite.prepare(
         """CREATE TABLE t ("Ä ""b" text PRIMARY KEY, v blob) WITHOUT ROWID; CREATE VIRTUAL TABLE f USING fts5(body);
         INSERT INTO t VALUES (CAST(x'ffd8' AS text), x'00ff'), ('é', 1e308); INSERT INTO f VALUES ('a'), ('b');""",
-        REBUILD.format('"Ä ""b" varchar, v', "*") + "ALTER TABLE f RENAME TO g; DELETE FROM g WHERE body = 'a';",
+        REBUILD.format('"Ä ""b" varchar PRIMARY KEY, v', "*")
+        + "ALTER TABLE f RENAME TO g; DELETE FROM g WHERE body = 'a';",
     )
     assert differences(sqlite) == [Loss("Rows", "f", rows=1)]
 
@@ -176,4 +197,4 @@ async def test_the_changes_of_another_program_are_compared(project: Project) -> 
             await asyncio.to_thread(project.sql, sql)
         async with open_database(project.url) as copy:
             found = await comparison.compare(copy)
-    assert (found.losses, found.changed) == ([Loss("Rows", "t", rows=1)], [ChangedRows("keyless", 2)])
+    assert (found.losses, found.changed) == ([Loss("Rows", "t", rows=1)], [ChangedRows("keyless", 2, ("n",))])

@@ -124,7 +124,9 @@ def test_destroying_existing_data_must_be_allowed_by_name(project: Project) -> N
     project.add("002_no_lamp", "DROP TABLE lamp;")
     project.deploy()  # The database started empty.
     project.add("003_no_mail", "ALTER TABLE guest DROP COLUMN mail;")
-    assert refusal(project, allow_destructive=["002_no_lamp"]) == "DestructiveMigration"
+    with pytest.raises(DeployFailed) as caught:
+        project.deploy(allow_destructive=["002_no_lamp"])
+    assert caught.value.failure.unallowed == ("003_no_mail:guest.mail",)
     project.deploy(allow_destructive=["003_no_mail"])
     assert project.columns("guest") == ["id"]
 

@@ -53,7 +53,7 @@ def test_allowing_one_destructive_migration_allows_no_other(project: Project) ->
     project.add("3_mail", "ALTER TABLE guest DROP COLUMN mail;")
     options = ("--no-backup", "--allow-destructive", "2_note")
     assert deploy_error(project, *options)["reason"] == "DestructiveMigration"
-    assert project.sql(GUESTS) == ALL_GUESTS
+    assert project.sql(GUESTS) == [row[:2] for row in ALL_GUESTS]
     project.run("deploy", *options, "--allow-destructive", "prisma/migrations/3_mail/")
     assert project.sql(GUESTS) == [(1,), (2,), (3,)]
 

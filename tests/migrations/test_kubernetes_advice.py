@@ -31,10 +31,10 @@ def test_an_existing_database_needs_the_resolve_annotation(sqlite):
 
 
 def test_a_destructive_migration_needs_the_field(sqlite):
-    sqlite.add("1_start", START)
+    sqlite.add("1_start", START + "CREATE TABLE other AS SELECT 1")
     sqlite.deploy()
-    sqlite.add("2_drop", "DROP TABLE item;")
-    assert "allowDestructive" in advice(sqlite)
+    sqlite.add("2_drop", "DROP TABLE item; DROP TABLE other;")
+    assert "2_drop:item, 2_drop:other to allowDestructive" in advice(sqlite)
 
 
 def test_an_undeclared_extension_needs_the_database_resource(postgresql):

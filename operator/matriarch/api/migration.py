@@ -132,7 +132,9 @@ class MigrationSpec(Model):
     allow_destructive: Annotated[list[MigrationName], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = (
         None
     )
-    """The migrations that may delete data. For `tool: command`, list the image. Not needed on an empty database."""
+    """The losses to allow: `NAME:table`, `NAME:table.column`, or `NAME` for all of that migration. For
+    `tool: command`, NAME is the image.
+    """
     allow_missing: bool | None = None
     """Deploys although the source lacks migrations that are applied, as after squashing them. Defaults to false."""
     on_failure: Literal["keep", "restore"] | None = None
@@ -210,11 +212,11 @@ class MigrationHistory(Model):
 
 
 class StatementFinding(Model):
-    """A pending statement that deletes data or blocks a table."""
+    """A pending statement that deletes data, blocks a table or may fail."""
 
     migration: str
     kind: str
-    """`Destructive`, `Locking`, or `NotAtomic` if a failure can leave the migration partly applied."""
+    """`Destructive`, `Locking`, `MayFail`, or `NotAtomic` if a failure can leave the migration partly applied."""
     message: str
 
 
@@ -226,9 +228,9 @@ class MigrationTiming(Model):
     lock: str | None = None
     """The strongest lock held on an existing table, and that table. Measured in rehearsals."""
     lost: Strings | None = None
-    """The tables, columns, rows, values, triggers and counters that were lost. Measured in rehearsals."""
+    """The tables, columns, rows, values, constraints, triggers and counters that were lost. Measured in rehearsals."""
     changed: Strings | None = None
-    """The number of other existing rows whose values changed, by table. Measured in rehearsals."""
+    """The number of other existing rows whose values changed, with their table and columns. Measured in rehearsals."""
     not_compared: Strings | None = None
     """The tables that the rehearsal could not read."""
 
@@ -278,6 +280,8 @@ class MigrationStatus(Status):
     findings: Annotated[list[StatementFinding], Field(max_length=100, json_schema_extra=LIST_ATOMIC)] | None = None
     rehearsal: Timings | None = None
     """The rehearsed migrations. Of many, those that lost data and the slowest are listed."""
+    verified_lossless: Annotated[list[str], Field(max_length=1000, json_schema_extra=LIST_ATOMIC)] | None = None
+    """The objects that the deploy may drop, because the rehearsal found that no data is lost with them."""
     deployed: Timings | None = None
     """The migrations that the run applied. Of many, the slowest are listed."""
     invalid_indexes: Strings | None = None

@@ -64,7 +64,7 @@ class HistoryResult:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindingResult:
     migration: str
-    kind: Literal["Destructive", "Locking", "NotAtomic"]
+    kind: Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
     message: str
 
 
@@ -89,6 +89,7 @@ class MigrationResult:
     invalid_indexes: tuple[str, ...] = ()
     untouched: bool = False  # a failed deploy provably changed nothing
     unfinished: bool = field(default=False, metadata=LEFT_OUT)  # needs a deploy even if nothing is pending
+    verified_lossless: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # allowances for the deploy
 
 
 def shortened(result: MigrationResult) -> MigrationResult:
@@ -100,6 +101,8 @@ def shortened(result: MigrationResult) -> MigrationResult:
             name: getattr(history, name)
             for name in ("pending", "failed", "changed", "missing", "out_of_order", "warnings")
         }
+    if not any(lists.values()):  # The deploy needs this list, so it is the last to be cut.
+        lists = {"verified_lossless": result.verified_lossless}
     name, entries = max(lists.items(), key=lambda item: len(repr(item[1])))
     ranked = sorted(range(len(entries)), key=lambda index: _importance(entries[index]), reverse=True)
     fewer: Any = tuple(entries[index] for index in sorted(ranked[: len(entries) * 3 // 4]))

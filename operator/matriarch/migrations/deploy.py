@@ -8,17 +8,14 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
+from matriarch.migrations.allowances import Allowance, allow_advice
 from matriarch.migrations.drivers.base import Database, JudgesResult, Timeouts
 from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
-from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
 from matriarch.migrations.source import MigrationSource
 
 DEFAULT_TIMEOUTS = Timeouts()
-ALLOW_ADVICE = (
-    "If that is intended, allow it by name with --allow-destructive, or with allowDestructive in a Migration."
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +50,8 @@ class DeployFailed(MatriarchError):  # noqa: N818 - named after the outcome
             if failure.needs_resolve
             else "Deploy again."
         )
-        if failure.reason == MigrationReason.DESTRUCTIVE:
-            fix = f"{ALLOW_ADVICE} {fix}" if failure.needs_resolve else ALLOW_ADVICE
+        if failure.unallowed:
+            fix = allow_advice(failure.unallowed) + (f" {fix}" if failure.needs_resolve else "")
         super().__init__(f"Migration {failure.migration} failed. {failure.message}{earlier} {fix}")
         self.reason = failure.reason
         self.result = result
@@ -74,13 +71,17 @@ async def deploy(
     timeouts: Timeouts = DEFAULT_TIMEOUTS,
     progress: ProgressCallback = ignore_progress,
     on_plan: Callable[[Plan], None] | None = None,
-    before_changes: Callable[[Plan], Awaitable[None]] | None = None,
+    before_changes: Callable[[Plan], Awaitable[Collection[str] | None]] | None = None,
+    rehearses: bool = False,
 ) -> DeployResult:
     """Apply the pending migrations in order.
 
     `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is
-    accepted and something is pending, and stops the deploy if it raises. Raises DeployFailed. Any other MatriarchError
-    means that no migration has started, or that all were applied and their result was refused (see JudgesResult).
+    accepted and something is pending, and stops the deploy if it raises. If it `rehearses`, nothing is refused as
+    destructive before it, and it returns `Rehearsal.verified`.
+
+    Raises DeployFailed. Any other MatriarchError means that no migration has started, or that all were applied and
+    their result was refused (see JudgesResult).
     """
     source.check_engine(database.engine)
     table = HISTORY_TABLES[source.tool]
@@ -88,7 +89,7 @@ async def deploy(
         plan = await read_plan(database, source)
         if on_plan is not None:
             on_plan(plan)
-        check_plan(plan, allow_destructive, allow_missing=allow_missing)
+        check_plan(plan, plan.pending if rehearses else allow_destructive, allow_missing=allow_missing)
         pending = set(plan.pending)
         if not pending:
             if isinstance(database, JudgesResult):
@@ -96,7 +97,8 @@ async def deploy(
                 await database.finish_deploy()
             return DeployResult(plan, invalid_indexes=plan.invalid_indexes)
         if before_changes is not None:
-            await before_changes(plan)
+            allow_destructive = {*allow_destructive, *(await before_changes(plan) or ())}
+        check_plan(plan, allow_destructive, allow_missing=allow_missing)
         files = await pending_files(database, source, plan)
         if isinstance(database, JudgesResult):
             await database.start_deploy(files)
@@ -106,7 +108,9 @@ async def deploy(
         failure = None
         for file in files:
             progress(DeployProgress("Applying", file.name, len(applied), len(pending)))
-            outcome = await apply_migration(database, file, table, may_destroy=file.name in allow_destructive)
+            allowance = Allowance.of(file.name, allow_destructive)
+            suspected = plan.unallowed(file.name, allow_destructive)
+            outcome = await apply_migration(database, file, table, allowance=allowance, suspected=suspected)
             if isinstance(outcome, Failure):
                 failure = outcome
                 break

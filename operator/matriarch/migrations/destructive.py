@@ -1,6 +1,6 @@
 """Warn of statements that destroy existing data, before the deploy starts. Pure.
 
-This reads the text, and is the only check for statements outside a transaction. `guards/` observes the real effects.
+This reads the text, so it stops only a file that could not be rolled back. `guards/` observes the real effects.
 
 The search starts from the tables and columns that the database has now, and follows them through renames and SQLite's
 table rebuilds. Objects that the pending migrations create themselves hold no existing data, and may be dropped freely.
@@ -15,16 +15,24 @@ from dataclasses import dataclass
 from itertools import takewhile
 
 from matriarch.migrations.drivers.base import Table
+from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.source import Engine
-from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
+from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name, split_clauses
 from matriarch.migrations.steps import block_code
 
 _NAMES = rf"(?:ONLY )?{QUALIFIED}(?: ?, ?(?:ONLY )?{QUALIFIED})*"
 ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?({QUALIFIED}) ?(.*)"
-_DROP_COLUMN = rf"(?:^|, ?)DROP (?!CONSTRAINT\b)(?:COLUMN )?(?:IF EXISTS )?({IDENTIFIER})"
-_COPY = rf"INSERT (?:OR \w+ )?INTO ({QUALIFIED}) ?(\(.*?\))? ?SELECT (.*?) FROM ({QUALIFIED})"
+DROP_COLUMN = rf"(?i)(?:^|, ?)DROP (?!CONSTRAINT\b)(?:COLUMN )?(?:IF EXISTS )?({IDENTIFIER})"
+COPY_ROWS = rf"INSERT (?:OR \w+ )?INTO ({QUALIFIED}) ?(\(.*?\))? ?SELECT (.*?) FROM ({QUALIFIED})"
 # Where a statement can begin inside a DO block or a WITH clause.
 _INNER = re.compile(r"(?:^|\b(?:BEGIN|THEN|ELSE|LOOP) |[()] ?)(?=(?:DROP|ALTER|TRUNCATE|DELETE) )", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Suspicion:
+    rule: str
+    message: str
+    losses: Sequence[Loss] = ()  # empty if the text does not show them
 
 
 @dataclass(slots=True)
@@ -50,8 +58,8 @@ class ExistingData:
         """Return whether a table name, as written in SQL, refers to a table with existing data."""
         return bool(self._find(name))
 
-    def apply(self, statement: Statement, file: Sequence[Statement]) -> Iterator[tuple[str, str]]:
-        """Yield a rule and a message for each loss that the statement causes. `file` is its whole migration."""
+    def apply(self, statement: Statement, file: Sequence[Statement]) -> Iterator[Suspicion]:
+        """Yield what the statement appears to destroy. `file` is its whole migration."""
         if not statement.match(r"(DO|WITH)\b"):
             yield from self._apply(statement, file, certain=True)
             return
@@ -59,7 +67,7 @@ class ExistingData:
             for start in _INNER.finditer(code):
                 yield from self._apply(Statement(statement.line, "", code[start.end() :]), file, certain=False)
 
-    def _apply(self, statement: Statement, file: Sequence[Statement], *, certain: bool) -> Iterator[tuple[str, str]]:
+    def _apply(self, statement: Statement, file: Sequence[Statement], *, certain: bool) -> Iterator[Suspicion]:
         """`certain` is False for a statement that may be skipped by a condition."""
         if found := statement.match(rf"DROP TABLE (?:IF EXISTS )?({_NAMES})"):
             for table in self._find(found[1]):
@@ -69,37 +77,47 @@ class ExistingData:
                 yield from self._alter_table(table, found[2], certain=certain)
         elif found := statement.match(rf"TRUNCATE (?:TABLE )?({_NAMES})"):
             for table in self._find(found[1]):
-                yield "truncate", f"Deletes all rows of {table.label}."
+                yield Suspicion("truncate", f"Deletes all rows of {table.label}.", [Loss("Rows", table.label)])
         elif found := statement.match(rf"DELETE FROM (?:ONLY )?({QUALIFIED})(.*)"):
-            if not re.search(r"\bWHERE\b", _outside_parentheses(found[2]), re.IGNORECASE):
+            if len(split_clauses(found[2], r"\bWHERE\b")) == 1:
                 for table in self._find(found[1]):
-                    yield "delete-without-where", f"Deletes all rows of {table.label}."
+                    yield Suspicion(
+                        "delete-without-where", f"Deletes all rows of {table.label}.", [Loss("Rows", table.label)]
+                    )
         elif found := statement.match(rf"DROP SCHEMA (?:IF EXISTS )?({_NAMES}) CASCADE"):
             for schema in sorted({table.schema for table in self._tables} & set(self._parse(found[1]))):
-                yield "drop-schema", f"Drops schema {schema} with its tables."
+                tables = [Loss("Table", table.label) for table in self._tables if table.schema == schema]
+                yield Suspicion("drop-schema", f"Drops schema {schema} with its tables.", tables)
         elif found := statement.match(rf"CREATE (?:TYPE|DOMAIN) ({QUALIFIED})"):
             self._new_types.add(self._parse(found[1])[-1])
         elif found := statement.match(rf"DROP (?:TYPE|DOMAIN|EXTENSION) (?:IF EXISTS )?({_NAMES}) CASCADE"):
             if self._tables and not {self._parse(name)[-1] for name in found[1].split(",")} <= self._new_types:
-                yield "drop-cascade", f"Drops every column that depends on {found[1]}."
+                yield Suspicion(
+                    "drop-cascade",
+                    f"Drops every column that depends on {found[1]}.",
+                    [Loss("Table", self._parse(found[1])[-1])],
+                )
         elif self._tables and statement.match(r"DROP (DATABASE|OWNED)\b"):
-            yield "drop-database", "Drops a database, or everything that a role owns."
+            yield Suspicion("drop-database", "Drops a database, or everything that a role owns.")
 
     def _drop_table(
         self, table: _Tracked, statement: Statement, file: Sequence[Statement], *, certain: bool
-    ) -> Iterator[tuple[str, str]]:
+    ) -> Iterator[Suspicion]:
         copy = self._find_rebuild(table, statement, file) if self._engine == "sqlite" else None
         if copy is None:
-            yield "drop-table", f"Drops table {table.label}."
+            yield Suspicion("drop-table", f"Drops table {table.label}.", [Loss("Table", table.label)])
             if certain:
                 self._tables.remove(table)
             return
         everything = re.search(r"(^|[,.] ?)\*", copy[3])
         selected = set(table.columns if everything else self._parse(copy[3]))
         for column in sorted(table.columns - selected):
-            yield "drop-column", f"Rebuilds {table.label} without column {column}."
+            yield Suspicion(
+                "drop-column", f"Rebuilds {table.label} without column {column}.", [Loss("Column", table.label, column)]
+            )
         table.name = self._parse(copy[1])[-1]
-        table.columns = (table.columns & selected) | (set(self._parse(copy[2] or "")) - selected)
+        added = selected - table.columns  # by an earlier pending migration
+        table.columns = set(self._parse(copy[2])) - added if copy[2] else table.columns & selected
 
     def _find_rebuild(self, table: _Tracked, drop: Statement, file: Sequence[Statement]) -> re.Match[str] | None:
         """Return the INSERT … SELECT that copied the table into its replacement, if the file rebuilds the table."""
@@ -112,12 +130,12 @@ class ExistingData:
             dropped = statement.match(rf"DROP TABLE (?:IF EXISTS )?({QUALIFIED})")
             if dropped and self._parse(dropped[1])[-1] == table.name:
                 return None  # Any earlier copy belongs to an earlier rebuild.
-            copy = statement.match(_COPY)
+            copy = statement.match(COPY_ROWS)
             if copy and self._parse(copy[4])[-1] == table.name and {table.name, self._parse(copy[1])[-1]} in renames:
                 return copy
         return None
 
-    def _alter_table(self, table: _Tracked, actions: str, *, certain: bool) -> Iterator[tuple[str, str]]:
+    def _alter_table(self, table: _Tracked, actions: str, *, certain: bool) -> Iterator[Suspicion]:
         if found := re.match(rf"RENAME TO ({IDENTIFIER})", actions, re.IGNORECASE):
             if not certain:
                 self._tables.append(_Tracked(table.label, table.schema, table.name, table.columns))
@@ -129,9 +147,11 @@ class ExistingData:
             if old in table.columns:
                 table.columns -= {old} if certain else set()
                 table.columns.add(self._parse(found[2])[0])
-        for found in re.finditer(_DROP_COLUMN, actions, re.IGNORECASE):
+        for found in re.finditer(DROP_COLUMN, actions):
             if (column := self._parse(found[1])[0]) in table.columns:
-                yield "drop-column", f"Drops column {column} of {table.label}."
+                yield Suspicion(
+                    "drop-column", f"Drops column {column} of {table.label}.", [Loss("Column", table.label, column)]
+                )
                 table.columns -= {column} if certain else set()
 
     def _find(self, names: str) -> list[_Tracked]:
@@ -147,11 +167,3 @@ class ExistingData:
 
     def _parse(self, text: str) -> tuple[str, ...]:
         return parse_name(text, self._engine)
-
-
-def _outside_parentheses(code: str) -> str:
-    """Return the code without subqueries, and only up to the parenthesis that closes the statement, if any."""
-    count = 1
-    while count:
-        code, count = re.subn(r"\([^()]*\)", " ", code)
-    return code.partition(")")[0]

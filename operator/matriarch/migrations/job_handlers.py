@@ -29,8 +29,9 @@ from matriarch.jobs.migration_spec import (
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.migrations import command_tool
+from matriarch.migrations.allowances import allow_advice
 from matriarch.migrations.database import Database, Timeouts, open_database
-from matriarch.migrations.deploy import ALLOW_ADVICE, DeployFailed, DeployProgress, deploy
+from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy
 from matriarch.migrations.drivers.base import JudgesResult
 from matriarch.migrations.plan import Plan, check_plan, read_plan
 from matriarch.migrations.reasons import MigrationReason
@@ -124,8 +125,8 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
         return _result("migrate", report, f"Applied {count} migrations.")
     if isinstance(error, DeployFailed):
         message = f"Migration {error.failure.migration} failed. {error.failure.message}"
-        if error.reason == MigrationReason.DESTRUCTIVE:
-            message += f" {ALLOW_ADVICE}"
+        if error.failure.unallowed:
+            message += f" {allow_advice(error.failure.unallowed)}"
     else:
         message = str(error)
     return _result("migrate", report, f"{message} Migrations applied by this run: {count}.", error.reason)
@@ -183,17 +184,21 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
                 rehearsal = await rehearse(
                     copy, source, timeouts=_timeouts(options), progress=_log_progress, scratch=Path(task.folder)
                 )
-    report = MigrationResult(timings=tuple(map(_rehearsed, rehearsal.migrations)))
-    for timing in report.timings:
+    report = MigrationResult(timings=tuple(map(_rehearsed, rehearsal.migrations)), verified_lossless=rehearsal.verified)
+    for timing, migration in zip(report.timings, rehearsal.migrations, strict=True):
+        lists = (migration.describe_lost(), migration.describe_changed(), migration.not_compared)
         log.info(
             "%s: strongest lock: %s; lost: %s; changed: %s; not compared: %s",
             timing.name,
             timing.lock or "none",
-            *(", ".join(texts) or "nothing" for texts in (timing.lost, timing.changed, timing.not_compared)),
+            *(", ".join(texts) or "nothing" for texts in lists),
         )
+        for warning in migration.warnings:
+            log.warning("%s: %s", migration.name, warning)
     try:
         check_rehearsal(rehearsal, options.allow_destructive)
     except Refused as error:
+        log.warning("%s", error)
         return _result("rehearse", report, str(error), error.reason)
     return _result("rehearse", report, f"{len(report.timings)} migrations succeeded on the copy.")
 
@@ -282,8 +287,8 @@ def _rehearsed(migration: RehearsedMigration) -> TimingResult:
         name=migration.name,
         milliseconds=round(migration.seconds * 1000),
         lock=None if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode,
-        lost=_first(loss.describe() for loss in migration.losses),
-        changed=_first(rows.describe() for rows in migration.changed),
+        lost=_first(migration.describe_lost()),
+        changed=_first(migration.describe_changed()),
         not_compared=_first(migration.not_compared),
     )
 

@@ -1,22 +1,26 @@
-"""List the statements of pending migrations that destroy data, lock tables or prevent an atomic migration."""
+"""List the statements of pending migrations that destroy data, lock tables, may fail or prevent an atomic migration."""
 
 from __future__ import annotations
 
+import re
 import textwrap
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Literal
 
-from matriarch.migrations.destructive import ALTER_TABLE, ExistingData
+from matriarch.migrations.allowances import Allowance
+from matriarch.migrations.destructive import ALTER_TABLE, COPY_ROWS, ExistingData
 from matriarch.migrations.drivers.base import Table
 from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.squawk import LOCKING_RULES, find_locking
-from matriarch.migrations.statements import QUALIFIED, Statement
+from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name, split_clauses
 from matriarch.migrations.steps import Step, is_atomic, plan_steps
 
-Kind = Literal["Destructive", "Locking", "NotAtomic"]
+Kind = Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
 
 _CREATE_INDEX = rf"CREATE (?:UNIQUE )?INDEX\b.*? ON (?:ONLY )?({QUALIFIED})"
+_COLUMN = rf"(?!(?:CONSTRAINT|CHECK|PRIMARY|UNIQUE|FOREIGN|EXCLUDE|NOT)\b)({IDENTIFIER})(.*)"
+_FILLS_ITSELF = r"(?<!SET )\b(DEFAULT(?! NULL)|GENERATED|AS|\w*SERIAL\d?|INTEGER( NOT NULL)? PRIMARY KEY)\b"
 # squawk has no rule for these.
 _EXCLUSIVE = r"VACUUM\b.*\bFULL\b|CLUSTER\b|LOCK\b|REFRESH MATERIALIZED VIEW (?!CONCURRENTLY)"
 
@@ -29,6 +33,16 @@ class Finding:
     rule: str
     message: str
     statement: str  # shortened, and without string values
+    objects: tuple[str, ...] = ()  # what a destructive statement removes, if its text shows that
+    blocks: bool = False  # a destructive statement that the deploy could not observe and roll back
+
+    def unallowed(self, allow_destructive: Collection[str]) -> list[str]:
+        """Return the entries that would have to be added to allow the statement."""
+        allowance = Allowance.of(self.migration, allow_destructive)
+        if self.kind != "Destructive" or allowance.everything:
+            return []
+        missing = [f"{self.migration}:{name}" for name in self.objects if not allowance.covers(name)]
+        return missing if self.objects else [self.migration]
 
 
 def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine) -> tuple[Finding, ...]:
@@ -48,8 +62,13 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
                 )
             elif engine == "postgresql" and _may_lock(statement, existing):
                 candidates.append((file, statement))
-            losses = existing.apply(statement, statements)
-            findings += [_finding(file, statement, "Destructive", rule, message) for rule, message in losses]
+            for column in _new_required_columns(statement, statements, existing, engine):
+                message = f"Adds the required column {column} without a default, which fails if the table has rows."
+                findings.append(_finding(file, statement, "MayFail", "required-column", message))
+            for found in existing.apply(statement, statements):
+                finding = _finding(file, statement, "Destructive", found.rule, found.message)
+                objects = tuple(loss.object_name for loss in found.losses)
+                findings.append(replace(finding, objects=objects, blocks=not is_atomic(steps)))
     locking = find_locking([statement.code for _, statement in candidates])
     for index, candidate in enumerate(candidates):
         if locking is None:
@@ -58,6 +77,28 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
             findings.append(_finding(*candidate, "Locking", locking[index], LOCKING_RULES[locking[index]]))
     order = {file.name: index for index, file in enumerate(files)}
     return tuple(sorted(findings, key=lambda finding: (order[finding.migration], finding.line)))
+
+
+def _new_required_columns(
+    statement: Statement, file: Sequence[Statement], existing: ExistingData, engine: Engine
+) -> Iterator[str]:
+    """Yield each NOT NULL column that ADD COLUMN or a rebuild gives no value for the existing rows."""
+    filled: Sequence[str] = ()
+    if (altered := statement.match(ALTER_TABLE)) and existing.contains(altered[1]):
+        table, definitions, prefix = altered[1], altered[2], "ADD (?:COLUMN )?(?:IF NOT EXISTS )?"
+    elif (copy := statement.match(COPY_ROWS)) and copy[2] and existing.contains(copy[4]):
+        table, filled, prefix = copy[4], parse_name(copy[2], engine), ""
+        earlier = reversed(file[: file.index(statement)])
+        created = (each.match(rf"CREATE TABLE (?:IF NOT EXISTS )?({QUALIFIED}) ?\((.*)") for each in earlier)
+        definitions = next((c[2] for c in created if c and parse_name(c[1], engine) == parse_name(copy[1], engine)), "")
+    else:
+        return
+    for definition in split_clauses(definitions, ","):
+        column = re.match(prefix + _COLUMN, definition.strip(), re.IGNORECASE)
+        if column is None or parse_name(column[1], engine)[0] in filled:
+            continue
+        if split_clauses(column[2], r"\bNOT NULL\b")[1:] and not split_clauses(column[2], _FILLS_ITSELF)[1:]:
+            yield re.sub(r'["`\[\]]', "", f"{table}.{column[1]}")
 
 
 def _may_lock(statement: Statement, existing: ExistingData) -> bool:

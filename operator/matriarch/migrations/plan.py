@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from matriarch.common.errors import Refused
-from matriarch.migrations.drivers.base import Database
+from matriarch.migrations.allowances import allow_advice
+from matriarch.migrations.drivers.base import Database, JudgesResult
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
 from matriarch.migrations.history import HISTORY_TABLES, MARKED_PENDING, HistoryRow, MigrationStatus, State, compare
 from matriarch.migrations.lint import Finding, lint
@@ -36,6 +37,10 @@ class Plan:
 
     def names(self, state: State) -> tuple[str, ...]:
         return tuple(migration.name for migration in self.migrations if migration.state == state)
+
+    def unallowed(self, migration: str, allow_destructive: Collection[str]) -> list[str]:
+        """Return the further allowances that a migration's text asks for."""
+        return [entry for f in self.findings if f.migration == migration for entry in f.unallowed(allow_destructive)]
 
     @property
     def pending(self) -> tuple[str, ...]:
@@ -66,11 +71,14 @@ async def read_plan(database: Database, source: MigrationSource) -> Plan:
         warnings += _cascade_warnings(source, files)
     refusals = [*_file_refusals(files), *_renamed(source, files, rows or ())]
     files = [file for file in files if not file.refusal]
+    findings = await asyncio.to_thread(lint, files, tables, database.engine)
+    if findings and not await _observes_all_effects(database):
+        findings = tuple(replace(finding, blocks=finding.kind == "Destructive") for finding in findings)
     return Plan(
         engine=database.engine,
         tool=source.tool,
         migrations=migrations,
-        findings=await asyncio.to_thread(lint, files, tables, database.engine),
+        findings=findings,
         invalid_indexes=await database.invalid_indexes(),
         needs_baseline=rows is None and any(t.schema == database.schema and t.label not in unused for t in tables),
         layout=source.layout,
@@ -78,6 +86,13 @@ async def read_plan(database: Database, source: MigrationSource) -> Plan:
         refusals=(*selected.refusals, *refusals),
         needs_adoption=needs_adoption,
     )
+
+
+async def _observes_all_effects(database: Database) -> bool:
+    """PostgreSQL's guard relies on one server's statistics, which do not cover a cluster's other members."""
+    if isinstance(database, JudgesResult):
+        return False
+    return database.engine == "sqlite" or await database.query("SHOW track_counts") == [("on",)]
 
 
 async def pending_files(database: Database, source: MigrationSource, plan: Plan) -> list[MigrationFile]:
@@ -199,14 +214,15 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
             "already contains with `matriarch migrate adopt --up-to NAME`.",
             reason=MigrationReason.NOT_BASELINED,
         )
-    destructive = [f for f in plan.findings if f.kind == "Destructive" and f.migration not in allow_destructive]
-    if destructive:
-        names = list(dict.fromkeys(finding.migration for finding in destructive))
-        raise Refused(
-            f"These migrations destroy data: {join_names(names)}. {destructive[0].message} If that is intended, allow "
-            "each by name with --allow-destructive, or with allowDestructive in a Migration.",
-            reason=MigrationReason.DESTRUCTIVE,
-        )
+    refuse_findings((finding for finding in plan.findings if finding.blocks), allow_destructive)
+
+
+def refuse_findings(findings: Iterable[Finding], allow_destructive: Collection[str]) -> None:
+    """Raise Refused (DestructiveMigration) unless all the destructive statements are allowed. Pure."""
+    if refused := [finding for finding in findings if finding.unallowed(allow_destructive)]:
+        listed = " ".join(f"{finding.migration}, line {finding.line}: {finding.message}" for finding in refused)
+        advice = allow_advice(entry for finding in refused for entry in finding.unallowed(allow_destructive))
+        raise Refused(f"These statements destroy data. {listed} {advice}", reason=MigrationReason.DESTRUCTIVE)
 
 
 def join_names(names: Sequence[str], limit: int = 10) -> str:

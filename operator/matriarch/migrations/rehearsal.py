@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from matriarch.common.errors import Refused
+from matriarch.migrations.allowances import ALLOW_ALL, Allowance, allow_advice
 from matriarch.migrations.comparison.hints import read_hints
-from matriarch.migrations.comparison.tables import ChangedRows, Differences, open_comparison
+from matriarch.migrations.comparison.rows import ChangedRows, Differences, MovedValues
+from matriarch.migrations.comparison.tables import open_comparison
 from matriarch.migrations.deploy import (
-    ALLOW_ADVICE,
     DEFAULT_TIMEOUTS,
     DeployProgress,
     ProgressCallback,
@@ -32,25 +33,58 @@ from matriarch.migrations.source import MigrationSource
 
 __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse", "restored_copy"]
 
+# Without these, later writes silently store other data, or other roles see it.
+_GUARD_DATA = ("Trigger", "Policy", "Default", "Rule")
+
 
 @dataclass(frozen=True, slots=True)
 class RehearsedMigration:
     name: str
     seconds: float
     lock: Lock | None = None  # the strongest on a table that existed before the migration
-    losses: tuple[Loss, ...] = ()
+    losses: tuple[Loss, ...] = ()  # Each stops a deploy unless it is allowed.
     changed: tuple[ChangedRows, ...] = ()
     not_compared: tuple[str, ...] = ()  # tables whose rows cannot be read
+    dropped: tuple[Loss, ...] = ()  # constraints, views and other objects without data, which stop no deploy
+    moved: tuple[MovedValues, ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, name: str, seconds: float, lock: Lock | None, found: Differences) -> RehearsedMigration:
-        return cls(name, seconds, lock, tuple(found.losses), tuple(found.changed), tuple(found.not_compared))
+        return cls(
+            name,
+            seconds,
+            lock,
+            losses=tuple(found.losses),
+            changed=tuple(found.changed),
+            not_compared=tuple(found.not_compared),
+            dropped=tuple(found.dropped),
+            moved=tuple(found.moved),
+            warnings=tuple(found.warnings),
+        )
+
+    def describe_lost(self) -> list[str]:
+        return [loss.describe() for loss in (*self.losses, *self.dropped)]
+
+    def describe_changed(self) -> list[str]:
+        return [rows.describe() for rows in self.changed] + [values.describe() for values in self.moved]
 
 
 @dataclass(frozen=True, slots=True)
 class Rehearsal:
     migrations: tuple[RehearsedMigration, ...]  # those that succeeded
     failure: Failure | None = None
+    # Allowances for what the deploy's own checks, which compare no values, would mistake for a loss.
+    verified: tuple[str, ...] = ()
+
+    def unallowed(self, allow_destructive: Collection[str], *, unique: bool = False) -> list[tuple[str, Loss]]:
+        """Return the losses that are not allowed, each with its migration. `unique` includes lost unique indexes."""
+        return [
+            (migration.name, loss)
+            for migration in self.migrations
+            for loss in (*migration.losses, *(each for each in migration.dropped if unique and each.kind == "Unique"))
+            if not Allowance.of(migration.name, allow_destructive).covers(loss.object_name)
+        ]
 
 
 async def rehearse(
@@ -74,32 +108,37 @@ async def rehearse(
         await copy.create_history(table)
         await copy.watch_existing_data()
         failure = None
+        verified: list[str] = []
         cascaded: dict[str, list[Loss]] = {}
         with open_comparison(scratch) as comparison:
             await comparison.start(copy)
             for file in await pending_files(copy, source, plan):
                 progress(DeployProgress("Applying", file.name, len(rehearsed), len(pending)))
-                outcome = await apply_migration(copy, file, table, may_destroy=True, observe_locks=True)
+                outcome = await apply_migration(copy, file, table, allowance=ALLOW_ALL, observe_locks=True)
                 if isinstance(outcome, Failure):
                     failure = outcome
                     break
                 await copy.reset_session()
-                found = await comparison.compare(copy, read_hints(file.sql, copy.engine))
-                cascaded[file.name] = [
-                    loss for loss in outcome.side_effects if loss.kind != "Rows"
-                ]  # Rows are compared.
+                found = await comparison.compare(copy, read_hints(file.sql, copy.engine), outcome.losses)
+                cascaded[file.name] = [loss for loss in outcome.side_effects if loss.kind != "Rows"]
+                suspected = {f"{file.name}:{loss.object_name}" for loss in outcome.losses}
+                suspected.update(() if outcome.atomic else plan.unallowed(file.name, ()))
+                verified += sorted(suspected - {file.name, *(f"{file.name}:{x.object_name}" for x in found.losses)})
                 rehearsed.append(RehearsedMigration.of(file.name, outcome.seconds, outcome.lock, found))
                 progress(DeployProgress("Applied", file.name, len(rehearsed), len(pending), outcome.seconds))
             # A later migration may have restored what an earlier one lost. A failure may have closed the connection.
             remaining = await copy.read_side_effects() if failure is None else None
             for index, migration in enumerate(rehearsed):
-                losses = [loss for loss in migration.losses if not comparison.is_repaired(loss)]
-                losses += [loss for loss in cascaded[migration.name] if remaining is None or loss in remaining]
-                rehearsed[index] = replace(migration, losses=tuple(losses))
-            return Rehearsal(tuple(rehearsed), failure)
+                losses, dropped = map(comparison.unrepaired, (migration.losses, migration.dropped))
+                named = {loss.object_name for loss in migration.dropped}
+                for loss in cascaded[migration.name]:
+                    if (remaining is None or loss in remaining) and loss.object_name not in named:
+                        (losses if loss.kind in _GUARD_DATA else dropped).append(loss)
+                rehearsed[index] = replace(migration, losses=tuple(losses), dropped=tuple(dropped))
+            return Rehearsal(tuple(rehearsed), failure, tuple(verified))
 
 
-def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = ()) -> None:
+def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, unique: bool = False) -> None:
     """Raise Refused if a migration failed on the copy, or lost data there without being allowed to."""
     if (failure := rehearsal.failure) is not None:
         raise Refused(
@@ -107,9 +146,7 @@ def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (
             "nothing was deployed. Correct the migration or the data, and deploy again.",
             reason=MigrationReason.REHEARSAL_FAILED,
         )
-    if lossy := [m for m in rehearsal.migrations if m.losses and m.name not in allow_destructive]:
-        lost = "; ".join(f"{migration.name} lost {migration.losses[0].describe()}" for migration in lossy[:10])
-        raise Refused(
-            f"In the rehearsal, {lost}. Nothing was deployed. {ALLOW_ADVICE}",
-            reason=MigrationReason.DESTRUCTIVE,
-        )
+    if refused := rehearsal.unallowed(allow_destructive, unique=unique):
+        lost = "; ".join(f"{name} lost {loss.describe()}" for name, loss in refused)
+        advice = allow_advice(f"{name}:{loss.object_name}" for name, loss in refused)
+        raise Refused(f"In the rehearsal, {lost}. Nothing was deployed. {advice}", reason=MigrationReason.DESTRUCTIVE)

@@ -47,6 +47,15 @@ def migration_name(source: MigrationSource, text: str) -> str:
     return found[0] if len(found) == 1 else name
 
 
+def allowance_entry(source: MigrationSource, text: str) -> str:
+    """Return `NAME` or `NAME:OBJECT` with the migration's own name."""
+    names = {file.name for file in source.files}
+    for end in (*(index for index, sign in enumerate(text) if sign == ":"), len(text)):
+        if (name := migration_name(source, text[:end])) in names:
+            return name + text[end:]
+    return text
+
+
 async def resolve(
     database: Database,
     source: MigrationSource,

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
+from matriarch.migrations.allowances import Allowance
 from matriarch.migrations.drivers.base import Database, Lock, StepError
 from matriarch.migrations.guards.losses import Loss, side_effect_warning
 from matriarch.migrations.history import HistoryRow, new_row, now
@@ -23,6 +24,11 @@ from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.steps import Step, is_atomic, plan_steps
 
 Outcome = Literal["RolledBack", "Partial", "Unknown"]
+
+_CASCADED = (
+    "It ran with foreign keys on, because it would otherwise have left orphans. State the setting with "
+    "`PRAGMA foreign_keys` in the file, or with `_fk` in the URL."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +39,7 @@ class AppliedMigration:
     lock: Lock | None = None  # the strongest, if locks were observed
     warnings: tuple[str, ...] = ()
     side_effects: tuple[Loss, ...] = ()  # Each also has a warning.
+    losses: tuple[Loss, ...] = ()  # those that it was allowed
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +51,7 @@ class Failure:
     message: str  # the cause, and what the migration left behind
     needs_resolve: bool  # False if the history needs no repair, so that the deploy can simply be repeated
     line: int | None = None
+    unallowed: tuple[str, ...] = ()  # the entries that would allow its losses
 
 
 async def apply_migration(
@@ -51,31 +59,44 @@ async def apply_migration(
     file: MigrationFile,
     table: str,
     *,
-    may_destroy: bool,
+    allowance: Allowance,
+    suspected: Sequence[str] = (),
     observe_locks: bool = False,
     separately: bool = False,
 ) -> AppliedMigration | Failure:
-    """Run the file and record it in the history table. The caller holds the deploy lock."""
+    """Run the file and record it in the history table. The caller holds the deploy lock.
+
+    `suspected` has the allowances that its text would need. They count only if the file turns out not to be atomic.
+    """
+    retry = partial(
+        apply_migration, database, table=table, allowance=allowance, suspected=suspected, observe_locks=observe_locks
+    )
     row, started, results = new_row(file), time.monotonic(), []
     try:
         await database.reset_session()
         earlier = await database.read_side_effects()
         procedures = await database.read_procedures() if "call" in file.sql.lower() else ()
         steps = plan_steps(file, database.engine, separately=separately, procedures=procedures)
+        if suspected and not is_atomic(steps):
+            refusal = StepError(MigrationReason.DESTRUCTIVE, "It drops data, and cannot run in one transaction")
+            return replace(describe_failure(file.name, [Step(())], 0, refusal), unallowed=tuple(suspected))
         if not steps[0].transactional:
             await database.save_history(table, [_row_before(row, steps, 0)])
     except MatriarchError as error:
         message = f"{error} The migration was not started."
         return Failure(file.name, getattr(error, "reason", ""), "RolledBack", str(error), message, needs_resolve=False)
-    for index, step in enumerate(replace(step, may_destroy=may_destroy) for step in steps):
+    for index, step in enumerate(replace(step, allowance=allowance) for step in steps):
         try:
             make_row = partial(_row_before, row, steps, index + 1)
             results.append(await database.run_step(step, table, make_row, observe_locks=observe_locks))
         except StepError as error:
             if error.needs_commits and index == 0 and step.transactional and not separately:
-                return await apply_migration(
-                    database, file, table, may_destroy=may_destroy, observe_locks=observe_locks, separately=True
-                )
+                return await retry(file, separately=True)
+            if error.needs_cascades and index == 0 and file.may_cascade:
+                outcome = await retry(replace(file, foreign_keys="deferred", may_cascade=False))
+                if isinstance(outcome, Failure):
+                    return outcome
+                return replace(outcome, warnings=(_CASCADED, *outcome.warnings))
             failure = describe_failure(file.name, steps, index, error)
             if failure.needs_resolve:
                 with contextlib.suppress(MatriarchError):  # The row then stays as the last step left it.
@@ -91,7 +112,8 @@ async def apply_migration(
         warnings.append(f"What CASCADE dropped is unknown. {error}")
     warnings += map(side_effect_warning, effects)
     seconds = round(time.monotonic() - started, 3)
-    return AppliedMigration(file.name, seconds, is_atomic(steps), strongest, tuple(warnings), effects)
+    losses = tuple(dict.fromkeys(loss for result in results for loss in result.losses))
+    return AppliedMigration(file.name, seconds, is_atomic(steps), strongest, tuple(warnings), effects, losses)
 
 
 def _row_before(row: HistoryRow, steps: Sequence[Step], index: int) -> HistoryRow:
@@ -130,4 +152,5 @@ def describe_failure(name: str, steps: Sequence[Step], index: int, error: StepEr
     }.get(error.reason, "")
     place = f"Line {error.line}: " if error.line else ""
     text = f"{place}{cause}{error.message.rstrip('.')}"
-    return Failure(name, error.reason, outcome, text, f"{text}. {remains}", needs_resolve, error.line)
+    unallowed = tuple(f"{name}:{loss.object_name}" for loss in error.losses)
+    return Failure(name, error.reason, outcome, text, f"{text}. {remains}", needs_resolve, error.line, unallowed)

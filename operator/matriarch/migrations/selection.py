@@ -21,7 +21,7 @@ def select_files(source: MigrationSource, rows: Sequence[HistoryRow]) -> Migrati
     ran_whole = {row.migration_name for row in old_rows if row.applied_steps_count}
     replaced = _replaced_by_baseline(source, {row.migration_name for row in rows if row.rolled_back_at is None})
     files, warnings = [], list(source.warnings)
-    for file in _as_before_0_4(source, ran_whole) if old_rows else map(_require_placeholders, source.files):
+    for file in _as_before_0_4(source, ran_whole) if old_rows else source.files:
         cause = file.ignored
         if old_rows and file.unread_before_0_4:
             cause = "Matriarch before 0.4 skipped such files when it migrated this database"
@@ -39,20 +39,14 @@ def select_files(source: MigrationSource, rows: Sequence[HistoryRow]) -> Migrati
     return replace(source, files=tuple(files), warnings=tuple(warnings))
 
 
-def _require_placeholders(file: MigrationFile) -> MigrationFile:
-    return replace(file, refusal=file.refusal or file.unset_placeholder) if file.unset_placeholder else file
-
-
 def _as_before_0_4(source: MigrationSource, ran: Collection[str]) -> Iterator[MigrationFile]:
-    """Those versions had foreign keys on, and knew neither placeholders nor Drizzle's journal."""
+    """Those versions had foreign keys on, and did not know Drizzle's journal."""
     has_downs = any(file.has_down for file in source.files)  # Such a folder was not written for them.
     runs_unlisted = source.layout == "Drizzle" and any(file.ignored and file.name in ran for file in source.files)
     for file in source.files:
-        as_text = file.unset_placeholder and f"it runs unchanged, although {file.unset_placeholder}"
         yield replace(
             file,
             foreign_keys=file.foreign_keys if has_downs or file.unread_before_0_4 else "on",
-            warning=as_text or file.warning,
             ignored=None if runs_unlisted else file.ignored,
         )
 

@@ -63,3 +63,17 @@ def parse_name(text: str, engine: Engine) -> tuple[str, ...]:
         name = part[1:-1].replace('""', '"') if part[0] in '"`[' else part.lower()
         parts.append(name.lower() if engine == "sqlite" else name)
     return tuple(parts)
+
+
+def split_clauses(code: str, separator: str) -> list[str]:
+    """Split outside parentheses and quoted names. The code ends at a parenthesis that it did not open."""
+    parts: list[str] = []
+    start = depth = 0
+    for found in re.finditer(rf'"[^"]*"|[()]|(?P<separator>{separator})', code, re.IGNORECASE):
+        depth += {"(": 1, ")": -1}.get(found[0], 0)
+        if depth < 0:
+            return [*parts, code[start : found.start()]]
+        if found["separator"] and depth == 0:
+            parts.append(code[start : found.start()])
+            start = found.end()
+    return [*parts, code[start:]]

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from matriarch.common.errors import Refused
+from matriarch.migrations.allowances import ALLOW_NONE, Allowance
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name, split_statements
@@ -38,7 +39,7 @@ class Step:
     transactional: bool = True
     foreign_keys: bool = True  # SQLite: False switches them off before BEGIN and checks them before COMMIT
     without_cascades: frozenset[int] = frozenset()  # SQLite: the statements after `PRAGMA foreign_keys = OFF`
-    may_destroy: bool = False  # the user has allowed it to destroy existing data
+    allowance: Allowance = ALLOW_NONE
 
     @property
     def line(self) -> int:

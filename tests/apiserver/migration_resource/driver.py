@@ -26,7 +26,7 @@ async def start(world, **spec):
     await world.make("Migration", "shop", {**IMAGE, **spec})
 
 
-async def play(world, deploy):
+async def play(world, deploy, check=None, rehearsal=None):
     """Do what Kubernetes would: finish every open Job, and report the Deployment's Pods as gone."""
     for job in await world.jobs():
         if not job["status"].get("conditions"):
@@ -34,7 +34,8 @@ async def play(world, deploy):
             if spec.backup is not None:
                 await world.finish(job, backup_result(spec.backup.name))
             elif spec.migrate is not None or spec.rehearse is not None:
-                outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else result(2)
+                earlier = (check if spec.migrate else rehearsal) or result(2)
+                outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else earlier
                 if outcome is not None:
                     await (world.finish if outcome.ok else world.refuse)(job, outcome)
     generation = (await world.kube.get("Deployment", world.namespace, "works"))["metadata"]["generation"]
@@ -42,7 +43,7 @@ async def play(world, deploy):
     await world.kube.patch("Deployment", world.namespace, "works", observed, subresource="status")
 
 
-async def drive(world, until, deploy=None, *, crash=False):
+async def drive(world, until, deploy=None, *, crash=False, **results):
     """Reconcile until the Ready condition has the reason `until`. With `crash`, each controller makes one write."""
     for _ in range(80):
         world.forget()
@@ -56,5 +57,5 @@ async def drive(world, until, deploy=None, *, crash=False):
         found = await world.kube.get("Migration", world.namespace, "shop")
         if (condition(found, "Ready") or ("", ""))[1] == until:
             return found
-        await play(world, deploy)
+        await play(world, deploy, **results)
     raise AssertionError(found["status"])

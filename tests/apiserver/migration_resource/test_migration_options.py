@@ -1,5 +1,8 @@
 """The check, the rehearsal and the deploy of a Migration all run with the options of its spec."""
 
+from dataclasses import replace
+
+from matriarch.jobs.migration_spec import MigrationResult
 from tests.apiserver.backup_world import task
 from tests.apiserver.migration_resource.driver import drive, result, start
 
@@ -20,3 +23,11 @@ async def test_every_job_gets_the_options(world):
     for options in (step.options for step in tasks):
         assert (options.schema, options.allow_destructive, options.allow_missing) == ("billing", ("2_drop",), True)
         assert (options.lock_timeout, options.statement_timeout) == (3, 40)
+
+
+async def test_the_rehearsal_overrules_the_scan_and_passes_on_what_it_verified(world):
+    await start(world, rehearse=True, allowDestructive=["2_drop:item.note"])
+    rehearsal = replace(result(2), migration=MigrationResult(verified_lossless=("2_drop:moved",)))
+    await drive(world, "UpToDate", result(0), check=result(2, "DestructiveMigration"), rehearsal=rehearsal)
+    tasks = {spec.migrate.action: spec.migrate for spec in map(task, await world.jobs()) if spec.migrate}
+    assert tasks["deploy"].options.allow_destructive == ("2_drop:item.note", "2_drop:moved")

@@ -50,6 +50,7 @@ def test_destructive_statements(sql: str, expected: list[str]) -> None:
     [
         (REBUILD.format('"id", coalesce("mail", 1)'), []),
         (REBUILD.format("*"), []),
+        (REBUILD.format("id, mail").replace("n SELECT", "n (id, m) SELECT") + REBUILD.format("id, m"), []),
         (REBUILD.format("id"), ["drop-column"]),
         (REBUILD.format("*") + "DROP TABLE guest", ["drop-table"]),
         ("ALTER TABLE guest RENAME TO o; CREATE TABLE guest (id); INSERT INTO guest SELECT * FROM o; DROP TABLE o", []),
@@ -86,6 +87,20 @@ def test_locking_statements(sql: str, expected: list[str]) -> None:
 )
 def test_files_that_are_not_atomic(sql: str, expected: list[str]) -> None:
     assert rules(sql, "NotAtomic") == expected
+
+
+@pytest.mark.parametrize(
+    ("sql", "count"),
+    [
+        ('ALTER TABLE guest ADD COLUMN "a" numeric(9, 2) NOT NULL, ADD b int, ADD c text not null', 2),
+        ("ALTER TABLE guest ADD a int NOT NULL DEFAULT 0, ADD b serial NOT NULL, ADD CHECK (id IS NOT NULL)", 0),
+        ("ALTER TABLE guest ADD a int NOT NULL GENERATED ALWAYS AS IDENTITY, ADD b int CHECK (id IS NOT NULL)", 0),
+        ("CREATE TABLE n (id int NOT NULL); ALTER TABLE n ADD a int NOT NULL", 0),
+        ("CREATE TABLE n (id int NOT NULL, a text NOT NULL); INSERT INTO n (id) SELECT id FROM guest", 1),
+    ],
+)
+def test_new_required_columns(sql: str, count: int) -> None:
+    assert rules(sql, "MayFail", "sqlite") == ["required-column"] * count
 
 
 def test_a_rollback_is_refused() -> None:

@@ -8,7 +8,8 @@ from matriarch.migrations.lint import Finding
 from matriarch.migrations.plan import Plan, check_plan
 
 OVERRIDES = {"allow_destructive": ["1", "2"], "allow_missing": True}
-DROPS = {"findings": tuple(Finding(name, 1, "Destructive", "drop", "Drops t.", "DROP TABLE t") for name in "12")}
+DROP = (1, "Destructive", "drop", "Drops t.", "DROP TABLE t", ("t",))
+DROPS = {"findings": tuple(Finding(name, *DROP, blocks=True) for name in "12")}
 
 
 def refusal(plan, options):
@@ -33,6 +34,9 @@ def refusal(plan, options):
         ("Pending Pending", DROPS, {"allow_destructive": ["1"]}, "DestructiveMigration"),
         ("Pending Pending", DROPS, {"allow_destructive": ["2", "11"]}, "DestructiveMigration"),
         ("Pending Pending", DROPS, {"allow_destructive": ["1", "2"]}, None),
+        ("Pending Pending", DROPS, {"allow_destructive": ["1:t", '2:public."t"']}, None),
+        ("Pending Pending", DROPS, {"allow_destructive": ["1:t", "2:t.a", "2:"]}, "DestructiveMigration"),
+        ("Pending", {"findings": (Finding("1", *DROP),)}, {}, None),
     ],
 )
 def test_the_reason_for_a_refusal(states, fields, options, reason):

@@ -119,16 +119,16 @@ def test_layouts(tmp_path: Path, layout: str, files: dict[str, bytes], order: st
         (same(b"", "1_a.up.sql 2_b.up.pgsql"), "2_b.up.pgsql"),
         (same(b"", "1_a/up.sql fix/up.sql"), "fix/up.sql"),
         (same(b"-- Up\n", "1_a.sql more/2_b.sql"), "more/2_b.sql"),
-        (same(b"", "V1__a.sql old/V1__a.sql"), "old/V1__a.sql"),
+        (same(b"", "V1__a.sql more/V1__a.sql"), "more/V1__a.sql"),
         (same(b"", "V1__a.sql afterConnect.sql"), "afterConnect.sql"),
         (same(b"", "V1__a.sql ../../java/db/V2__b.java"), "V2__b.java"),
         (same(b"SET ROLE x;", "V1__a.sql beforeMigrate.sql"), "beforeMigrate"),
         ({"V1__a.sql": b"", "V1__a.sql.conf": b'executeInTransaction="false"'}, "executeInTransaction"),
-        ({"V1__a.sql": b"SELECT '${owner}'"}, "${owner}"),
+        ({"V1__a.sql": b"SET ROLE ${owner}"}, "${owner}"),
         ({"1_a.sql": GOOSE + b"-- +goose ENVSUB ON\nSELECT '$OWNER'"}, "$OWNER"),
         ({"1_a.sql": b"SELECT '{{.x}}'\n---- create above / drop below ----"}, "1_a"),
         ({"0001_a.sql": b"", "meta/_journal.json": JOURNAL}, "0001_z.sql"),
-        ({"0001_a.sql": b"", "meta/_journal.json": b"<<<<<<< HEAD"}, "_journal.json"),
+        ({"0001_a.sql": b"", "0001_b.sql": b"", "meta/_journal.json": b"<<<<<<< HEAD"}, "_journal.json"),
     ],
 )
 def test_a_file_that_cannot_run_is_refused_by_name(tmp_path: Path, files: dict[str, bytes], named: str) -> None:
@@ -175,18 +175,17 @@ def test_a_settings_file_switches_the_transaction_off(tmp_path: Path, files: dic
 
 
 @pytest.mark.parametrize("directory", ["prisma/migrations", "migrations"])
-@pytest.mark.parametrize("old", [{}, {"prisma/migrations/0_init/migration.sql": b""}])
 @pytest.mark.parametrize(
     "evidence",
     [
         {"package.json": b'{"devDependencies": {"prisma": "^8.0.1"}}'},
         {"package.json": b"{}", "node_modules/prisma/package.json": b'{"version": "8.0.1"}'},
-        same(b"", "migrations/app/1_a/migration.ts migrations/app/1_a/ops.json"),
+        same(b"", "migrations/app/1_a/migration.ts migrations/app/1_a/ops.json prisma/migrations/0/migration.sql"),
     ],
 )
-def test_prisma_8_is_refused(tmp_path: Path, directory: str, old: dict[str, bytes], evidence: dict[str, bytes]) -> None:
+def test_prisma_8_is_refused(tmp_path: Path, directory: str, evidence: dict[str, bytes]) -> None:
     with pytest.raises(Refused) as caught:
-        read_migrations(write(tmp_path, old | evidence) / directory)
+        read_migrations(write(tmp_path, evidence) / directory)
     assert caught.value.reason == "PrismaUnsupported"
 
 

@@ -281,8 +281,8 @@ spec:
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                 allowDestructive:
-                  description: 'The migrations that may delete data. For `tool: command`, list the image. Not needed on an
-                    empty database.'
+                  description: 'The losses to allow: `NAME:table`, `NAME:table.column`, or `NAME` for all of that migration.
+                    For `tool: command`, NAME is the image.'
                   maxItems: 200
                   type: array
                   x-kubernetes-list-type: atomic
@@ -558,7 +558,7 @@ spec:
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
-                    description: A pending statement that deletes data or blocks a table.
+                    description: A pending statement that deletes data, blocks a table or may fail.
                     required:
                       - migration
                       - kind
@@ -568,8 +568,8 @@ spec:
                       migration:
                         type: string
                       kind:
-                        description: '`Destructive`, `Locking`, or `NotAtomic` if a failure can leave the migration partly
-                          applied.'
+                        description: '`Destructive`, `Locking`, `MayFail`, or `NotAtomic` if a failure can leave the migration
+                          partly applied.'
                         type: string
                       message:
                         type: string
@@ -594,15 +594,16 @@ spec:
                         description: The strongest lock held on an existing table, and that table. Measured in rehearsals.
                         type: string
                       lost:
-                        description: The tables, columns, rows, values, triggers and counters that were lost. Measured in
-                          rehearsals.
+                        description: The tables, columns, rows, values, constraints, triggers and counters that were lost.
+                          Measured in rehearsals.
                         maxItems: 100
                         type: array
                         x-kubernetes-list-type: atomic
                         items:
                           type: string
                       changed:
-                        description: The number of other existing rows whose values changed, by table. Measured in rehearsals.
+                        description: The number of other existing rows whose values changed, with their table and columns.
+                          Measured in rehearsals.
                         maxItems: 100
                         type: array
                         x-kubernetes-list-type: atomic
@@ -615,6 +616,14 @@ spec:
                         x-kubernetes-list-type: atomic
                         items:
                           type: string
+                verifiedLossless:
+                  description: The objects that the deploy may drop, because the rehearsal found that no data is lost with
+                    them.
+                  maxItems: 1000
+                  type: array
+                  x-kubernetes-list-type: atomic
+                  items:
+                    type: string
                 deployed:
                   description: The migrations that the run applied. Of many, the slowest are listed.
                   maxItems: 100
@@ -636,15 +645,16 @@ spec:
                         description: The strongest lock held on an existing table, and that table. Measured in rehearsals.
                         type: string
                       lost:
-                        description: The tables, columns, rows, values, triggers and counters that were lost. Measured in
-                          rehearsals.
+                        description: The tables, columns, rows, values, constraints, triggers and counters that were lost.
+                          Measured in rehearsals.
                         maxItems: 100
                         type: array
                         x-kubernetes-list-type: atomic
                         items:
                           type: string
                       changed:
-                        description: The number of other existing rows whose values changed, by table. Measured in rehearsals.
+                        description: The number of other existing rows whose values changed, with their table and columns.
+                          Measured in rehearsals.
                         maxItems: 100
                         type: array
                         x-kubernetes-list-type: atomic

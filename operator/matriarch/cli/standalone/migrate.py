@@ -47,7 +47,9 @@ class Target:
         )
 
     def read_source(self) -> MigrationSource:
-        return read_migrations(self.directory, self.tool, placeholders=self.placeholders, environment=os.environ)
+        return read_migrations(
+            self.directory, self.tool, placeholders=self.placeholders, environment=os.environ, url=self.given_url
+        )
 
     def open_existing(self) -> AbstractAsyncContextManager[Database]:
         if is_sqlite_url(self.url):
@@ -147,11 +149,11 @@ def deploy(
     display = _DeployDisplay(as_json)
 
     def allowed(source: MigrationSource) -> list[str]:
-        return [resolving.migration_name(source, name) for name in allow_destructive]
+        return [resolving.allowance_entry(source, name) for name in allow_destructive]
 
-    async def back_up_and_rehearse(source: MigrationSource) -> None:
+    async def back_up_and_rehearse(source: MigrationSource) -> tuple[str, ...]:
         if backup is None:
-            return
+            return ()
         display.line = lambda: f"Backup: {backup.access.progress()}"
         display.backup = await backup.take(target.url)
         display.print(f"Backed up the database as {display.backup}")
@@ -163,6 +165,8 @@ def deploy(
             display.rehearsal = await backup.rehearse(display.backup, target.url, source, timeouts, progress)
             display.print(report.format_rehearsal(display.rehearsal))
             check_rehearsal(display.rehearsal, allowed(source))
+            return display.rehearsal.verified
+        return ()
 
     async def work() -> MatriarchError | None:
         try:
@@ -177,6 +181,7 @@ def deploy(
                     progress=display.on_progress,
                     on_plan=display.on_plan,
                     before_changes=lambda _: back_up_and_rehearse(source),
+                    rehearses=rehearse,
                 )
         except MatriarchError as error:
             display.result = error.result if isinstance(error, DeployFailed) else display.result

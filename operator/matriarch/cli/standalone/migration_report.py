@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from matriarch.migrations.rehearsal import Rehearsal
 
 _RECENT = 10  # applied migrations that the status lists
-_COMPARED = "Compared: the rows that existed before the deploy, and the triggers and ID counters of rebuilt tables."
-_KINDS = {"Destructive": "destructive", "Locking": "locks a table", "NotAtomic": "not atomic"}
+_COMPARED = "Compared: the rows and constraints from before the deploy, and the triggers of rebuilt tables."
+_KINDS = {"Destructive": "destructive", "Locking": "locks a table", "NotAtomic": "not atomic", "MayFail": "may fail"}
 _NOTES = {"Changed": "the file differs from what was applied", "Missing": "applied, but not in the directory"}
 
 
@@ -68,9 +68,11 @@ def format_rehearsal(rehearsal: Rehearsal) -> str:
         lock = migration.lock
         held = "none" if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode
         unknown = [f"unknown for {name}, which cannot be read" for name in migration.not_compared]
-        lost = "; ".join([*(loss.describe() for loss in migration.losses), *unknown]) or "nothing"
-        changed = "; ".join(each.describe() for each in migration.changed) or ("unknown" if unknown else "none")
+        lost = "; ".join([*migration.describe_lost(), *unknown]) or "nothing"
+        changed = "; ".join(migration.describe_changed()) or ("unknown" if unknown else "none")
         rows.append((migration.name, f"{migration.seconds:.2f} s", held, changed, lost))
     if rehearsal.failure is not None:
         rows.append((rehearsal.failure.migration, "failed", "", "", ""))
-    return table(("REHEARSED", "DURATION", "STRONGEST LOCK", "CHANGED", "LOST"), rows) + f"\n{_COMPARED}"
+    warnings = [printable(f"warning: {one.name}: {text}") for one in rehearsal.migrations for text in one.warnings]
+    headings = ("REHEARSED", "DURATION", "STRONGEST LOCK", "CHANGED", "LOST")
+    return "\n".join([table(headings, rows), _COMPARED, *warnings])

@@ -94,7 +94,7 @@ def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
         image=spec.source.image.name if spec.source.image else "",
         schema=spec.database_schema,
         source_digest=migration.status.source_digest if pinned else None,
-        allow_destructive=tuple(spec.allow_destructive or ()),
+        allow_destructive=(*(spec.allow_destructive or ()), *(migration.status.verified_lossless or ())),
         allow_missing=bool(spec.allow_missing),
         lock_timeout=spec.lock_timeout_seconds or defaults.lock_timeout,
         statement_timeout=spec.statement_timeout_seconds or defaults.statement_timeout,

@@ -77,7 +77,7 @@ def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | Non
         return fields
     reported = _camel_case(encode(report))
     if run.step is Step.REHEARSE:
-        return {**fields, "rehearsal": reported.get("timings")}
+        return {**fields, "rehearsal": reported.get("timings"), "verifiedLossless": reported.get("verifiedLossless")}
     fields |= {key: reported.get(key) for key in ("history", "invalidIndexes")}
     if run.step is Step.CHECK:
         fields |= {key: reported.get(key) for key in ("sourceDigest", "findings")}

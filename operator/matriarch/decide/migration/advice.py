@@ -13,6 +13,8 @@ RESOLVE = "matriarch.dev/resolve"
 """The annotation that corrects the history, as in `applied/NAME`, `rolled-back/NAME` or `adopt`."""
 
 _REPLACEMENTS = (
+    (r"add --allow-destructive (.*?) to the command\.", r"add \1 to allowDestructive."),
+    (r" --allow-destructive(?= )", ","),
     (r" ?`matriarch migrate status` lists the migrations\.", ""),
     (r"`matriarch migrate status` lists (\d+) more", r"There are \1 more"),
     (r"\b[Rr]un (?=`matriarch migrate (resolve|adopt))", lambda match: "Set " if match[0][0] == "R" else "set "),

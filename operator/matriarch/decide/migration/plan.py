@@ -123,7 +123,9 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return waiting
     run = replace(run, created=True)
     if (unfinished := _job_step(facts, run, "check")) is not None:
-        return unfinished
+        failure = unfinished.step_failure  # The check reads only the text. A rehearsal shows what is really lost.
+        if not (facts.rehearses and failure is not None and failure.reason == "DestructiveMigration"):
+            return unfinished
     if facts.pending == 0:
         return _finish(facts, run)
     if run.check_only:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, parse_name, split_statements
+from matriarch.migrations.guards.deletes import code_levels, selects_rows
+from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, parse_name, split_clauses, split_statements
 from matriarch.migrations.steps import block_code
 
 _RETYPE = rf"(?i)\bALTER (?:COLUMN )?({IDENTIFIER}) (?:SET DATA )?TYPE\b"
@@ -14,6 +16,24 @@ _COMPUTE = rf"{_RETYPE}(?:(?!\bALTER\b).)*? USING\b(?![ (]*\1(?:::[\w\" .\[\]]+(
 _CONVERT = rf"(?i)\b(?:cast|round|floor|ceil|trunc|date) ?\( ?({IDENTIFIER})(?= ?[,)]| AS )"
 _ASSIGNMENT = rf"(?i)(?:\bSET|,) ?({IDENTIFIER}) ?="
 _CASE = r"(?i)(?:\bWHEN|(?<![<>!])=)\s*(?:'([^']+)'|(-?\d+))(?:::\S+)?\s+THEN\b"
+_CLEARED = r"(?i)\bNULLIF\s*\([^,]+,\s*(?:'([^']+)'|(-?\d+))|(?:'([^']+)'|(-?\d+))\s+THEN\s+NULL\b"
+_UPDATE = rf"(?i)\bUPDATE (?:OR \w+ |ONLY )?({QUALIFIED})(?: AS)?( {IDENTIFIER})? SET\b([^;]*)"
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """One `column = value` of an UPDATE, in lower case and without the text of strings."""
+
+    names: tuple[str, ...]  # the table and its alias
+    column: str
+    value: str
+    condition: str
+
+    def is_targeted(self, columns: Collection[str]) -> bool:
+        """Return whether the condition selects particular rows, and not just all that have a value."""
+        has_value = rf"[\w\"`.]*\b{re.escape(self.column)}\b[\"`]? ?(is not null|(<>|!=) ?'')"
+        condition = re.sub(has_value, "true", self.condition)
+        return selects_rows(condition, self.names, "sqlite", {self.names[0]: [name.lower() for name in columns]})
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +44,9 @@ class Hints:
     updated: frozenset[tuple[str, str]] = frozenset()
     recoded: frozenset[str] = frozenset()  # the values that a CASE maps one by one
     may_delete: bool = True
+    assignments: tuple[Assignment, ...] = ()
+    cleared: frozenset[str] = frozenset()  # the values that NULLIF or a CASE replaces with NULL
+    copied: frozenset[str] = frozenset()  # the names in statements that copy values
 
 
 NO_HINTS = Hints()
@@ -49,4 +72,23 @@ def read_hints(sql: str, engine: Engine) -> Hints:
         updated=columns("UPDATE", _ASSIGNMENT) - columns("ALTER TABLE", _COMPUTE) - converted,
         recoded=frozenset(text or number for text, number in re.findall(_CASE, sql)),
         may_delete=bool(re.search(r"(?i)\b(DELETE|TRUNCATE|DROP|DETACH|EXECUTE|CALL)\b", code)),
+        assignments=tuple(_read_assignments(sql, engine)),
+        cleared=frozenset(map("".join, re.findall(_CLEARED, sql))),
+        copied=frozenset(
+            name.lower()
+            for source in re.findall(r"(?i)(?:\b(?:INSERT|AS)\b[^;]*?\b(?:SELECT|TABLE)\b|\bSET [^;=]*=)([^;]*)", code)
+            for name in parse_name(source, engine)
+        ),
     )
+
+
+def _read_assignments(sql: str, engine: Engine) -> Iterator[Assignment]:
+    for statement in (each for each in split_statements(sql, engine) if each.match(r"(UPDATE|WITH|DO)\b")):
+        code = block_code(statement) if statement.match("DO") else list(code_levels(statement.text, engine))[-1]
+        for table, alias, rest in re.findall(_UPDATE, code.lower()):
+            names = (parse_name(table, engine)[-1], *parse_name(alias, engine))
+            changes, *condition = split_clauses(rest, r"\bWHERE\b")
+            for change in split_clauses(split_clauses(changes, r"\bFROM\b")[0], ","):
+                columns, _, value = change.partition("=")
+                for column in parse_name(columns, engine):
+                    yield Assignment(names, column, value.strip(), "".join(condition))

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 import apsw
 import asyncpg
 
+from matriarch.migrations.comparison.constraints import Constraint, unique_index
 from matriarch.migrations.comparison.conversions import DIGEST_MARK, PREFIX_LENGTH
 from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.drivers.base import Table
@@ -32,13 +33,21 @@ _DROPPED_FIELDS = """
 """
 _STATE = """
     SELECT pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_inserted(c.oid) AS inserted,
-           pg_stat_get_tuples_deleted(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid) AS deleted,
            (SELECT sum(pg_stat_get_tuples_inserted(relid) + pg_stat_get_xact_tuples_inserted(relid))::bigint
             FROM pg_partition_tree(c.oid) WHERE level > 0) AS inserted_in_partitions,
            ARRAY(SELECT tgname::text FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal
                                                        AND tgname !~ '^matriarch_') AS triggers,
            ARRAY(SELECT enumlabel::text FROM pg_attribute JOIN pg_enum e ON enumtypid = atttypid
-                 WHERE attrelid = c.oid ORDER BY e.oid) AS labels
+                 WHERE attrelid = c.oid ORDER BY e.oid) AS labels,
+           ARRAY(SELECT (i.relname::text,
+                         (SELECT string_agg(pg_get_indexdef(i.oid, n, true), ',')
+                          FROM generate_series(1, indnkeyatts) n),
+                         coalesce(pg_get_expr(indpred, c.oid), ''))
+                 FROM pg_index JOIN pg_class i ON i.oid = indexrelid
+                 WHERE indrelid = c.oid AND (indisunique OR indisexclusion) AND indisvalid) AS unique_indexes,
+           ARRAY(SELECT (CASE contype WHEN 'f' THEN 'foreign key' ELSE 'check' END, conname::text,
+                         ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY(conkey)))
+                 FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('f', 'c') AND conparentid = 0) AS constraints
     FROM pg_class c WHERE c.oid = $1
 """
 
@@ -75,6 +84,10 @@ class PostgresValueReader:
                 (position,) = (await read_positions(session, [use.sequence])).values()
                 highest_id = await session.fetchval(f"SELECT coalesce(max({quote(use.column)}), 0) FROM {name}")
                 counter = position.value if position.is_called else position.value - 1
+        names = [column.name for column in table.columns]
+        constraints = [Constraint(kind, label, frozenset(used)) for kind, label, used in state["constraints"]]
+        for label, keys, predicate in sorted(state["unique_indexes"]):
+            constraints.append(unique_index(label, keys, predicate, names, "postgresql"))
         return TableState(
             label=table.label,
             sql_name=name,
@@ -86,13 +99,13 @@ class PostgresValueReader:
             ),
             version=version,
             inserted=state["inserted"] + (state["inserted_in_partitions"] or 0),
-            deletions=(state["deleted"], table.file_number) if table.file_number else None,
             storage=table.oid,
             triggers=frozenset(state["triggers"]),
             counter=counter,
             highest_id=highest_id,
             is_partitioned=table.partitioned,
             is_partition=table.root != table.oid,
+            constraints=tuple(constraints),
         )
 
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:

@@ -2,14 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 
 from matriarch.migrations.comparison.conversions import is_widening
-from matriarch.migrations.comparison.hints import Hints
+from matriarch.migrations.comparison.hints import NO_HINTS, Assignment, Hints
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch
-from matriarch.migrations.comparison.state import TableState
-from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.comparison.state import ColumnState, TableState
+from matriarch.migrations.guards.losses import Loss, count_rows
+from matriarch.migrations.statements import parse_name
+
+
+@dataclass(frozen=True, slots=True)
+class ChangedRows:
+    table: str
+    rows: int
+    columns: tuple[str, ...] = ()
+
+    def describe(self) -> str:
+        return f"{count_rows(self.rows)} of {self.table}" + (f" ({', '.join(self.columns)})" if self.columns else "")
+
+
+@dataclass(frozen=True, slots=True)
+class MovedValues:
+    table: str
+    column: str
+    target: str
+
+    def describe(self) -> str:
+        return f"values of {self.table}.{self.column} arrived in {self.target}"
+
+
+@dataclass(slots=True)
+class Differences:
+    """`rehearsal.RehearsedMigration` describes the fields."""
+
+    losses: list[Loss] = field(default_factory=list)
+    changed: list[ChangedRows] = field(default_factory=list)
+    not_compared: list[str] = field(default_factory=list)
+    dropped: list[Loss] = field(default_factory=list)
+    moved: list[MovedValues] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,10 +53,12 @@ class RowComparison:
     before: str  # the scratch tables
     after: str
     columns: Sequence[ColumnPair]  # those from before the deploy that still exist
+    dropped: Sequence[ColumnState]  # those that had values, and no longer exist
     hints: Hints
+    found: Differences
 
-    def run(self) -> tuple[list[Loss], int]:
-        """Return the losses and the number of other changed rows. Also marks the new rows in `after`."""
+    def run(self) -> dict[str, str]:
+        """Add to `found`, and mark the new rows in `after`. Return where the values of dropped columns are now."""
         scratch, before, after, label = self.scratch, self.before, self.after, self.old.label
         retyped = [c for c in self.columns if self._was_converted(c) and scratch.count_missing(before, after, [c])]
         stable = [column for column in self.columns if column not in retyped]
@@ -32,23 +67,128 @@ class RowComparison:
             key = []
         differing = scratch.count_missing(before, after, stable)
         lost = self._count_lost(differing, key) if differing else 0
-        losses, changed = [Loss("Rows", label, rows=lost)] * (lost > 0), differing - lost
-        remaining = scratch.count(before) - lost
+        changed, remaining = differing - lost, scratch.count(before) - lost
         has_new_rows = scratch.count(after, "true") > remaining
-        if retyped or has_new_rows:
+        altered: list[ColumnPair] = []
+        if retyped or has_new_rows or changed or self.dropped:
             is_certain = self._pair(remaining, key, stable)
             if has_new_rows and is_certain:
                 scratch.mark_unpaired_as_new(after)
+            altered = [c for c in stable if changed and scratch.any_pair(before, after, c, equal=False)]
+        successors = self._follow_dropped(altered)
+        self.found.losses += [Loss("Rows", label, rows=lost)] * (lost > 0)
+        if not remaining:
+            return successors
+        exchanged = self._follow_overwritten([*altered, *retyped])
+        self.found.losses += self._quoted_names(altered)
         for column in self.columns:
-            if not scratch.has_values(after, column.after):
-                if (values := scratch.count_values(before, column.before)) > lost:
-                    losses.append(Loss("Values", label, column.old.name, values))
+            if column.old.name in exchanged:
+                altered.append(column)
+            elif not scratch.has_values(after, column.after):
+                self._judge_cleared(column, lost)
             elif column in retyped:
                 updated = self._is_in(self.hints.updated, column)
                 narrowed, mapped = scratch.judge_conversion(before, after, column, self.hints.recoded, updated=updated)
-                losses += [Loss("Precision", label, column.old.name, narrowed)] * (narrowed > 0)
+                self.found.losses += [Loss("Precision", label, column.old.name, narrowed)] * (narrowed > 0)
+                altered += [column] * (mapped > 0)
                 changed = max(changed, mapped)
-        return losses, changed
+        names = tuple(column.new.name for column in self.columns if column in altered)
+        self.found.changed += [ChangedRows(label, changed, names)] * (changed > 0)
+        return successors
+
+    @property
+    def _is_rebuilt(self) -> bool:
+        return (self.old.id, self.old.storage) != (self.new.id, self.new.storage)
+
+    def _added_columns(self) -> list[ColumnPair]:
+        """Return the columns that this deploy has added. Only their new side is meaningful."""
+        paired = {column.new for column in self.columns}
+        return [ColumnPair(new, new, "", f"c{n}") for n, new in enumerate(self.new.columns) if new not in paired]
+
+    def _has_arrived(self, source: ColumnState, target: ColumnPair) -> bool:
+        """Return whether, in all paired rows, the target now has what the source had."""
+        pair = replace(target, old=source, before=f"c{self.old.columns.index(source)}")
+        differs = self.scratch.any_pair(self.before, self.after, pair, equal=False)
+        return not differs and self.scratch.any_pair(self.before, self.after, pair, equal=True)
+
+    def _follow_dropped(self, altered: Sequence[ColumnPair]) -> dict[str, str]:
+        """A dropped column is no loss if a column that was new or empty has its values."""
+        scratch, label, successors = self.scratch, self.old.label, {}
+        filled = [c for c in altered if self._assignments(c) and not scratch.has_values(self.before, c.before)]
+        free = [*self._added_columns(), *filled]
+        for column in self.dropped:
+            # Equal constants may be a new column's default. Another program's SQL is unknown.
+            is_distinctive = self.hints is NO_HINTS or not scratch.is_constant(
+                self.before, f"c{self.old.columns.index(column)}"
+            )
+            is_read = column.name.lower() in self.hints.copied
+            target = next((c for c in (*free, *altered) if self._has_arrived(column, c)), None)
+            if target is not None and (is_distinctive or is_read):
+                self.found.moved.append(MovedValues(label, column.name, target.new.name))
+                if target in free:
+                    free.remove(target)
+                    successors[column.name] = target.new.name
+                    continue
+            self.found.losses.append(Loss("Column", label, column.name, scratch.count(self.before)))
+        return successors
+
+    def _follow_overwritten(self, altered: Sequence[ColumnPair]) -> set[str]:
+        """Report the columns that now have another's values. Return those that a rebuild has exchanged."""
+        exchanged: set[str] = set()
+        scratch, label = self.scratch, self.old.label
+        copied = [c for c in altered if self._is_rebuilt and not self._assignments(c)]  # An UPDATE names its column.
+        for target in (*altered, *(self._added_columns() if copied else ())):
+            if not scratch.has_values(self.after, target.after):
+                continue
+            sources = (c for c in (*copied, *(self.columns if target in altered else ())) if c != target)
+            if (source := next((c for c in sources if self._has_arrived(c.old, target)), None)) is None:
+                continue
+            if source in copied and target in copied:
+                self.found.losses.append(Loss("Exchanged", label, source.old.name, target=target.new.name))
+                exchanged.add(source.old.name)
+            elif source in altered or not scratch.is_constant(self.before, source.before):
+                self.found.moved.append(MovedValues(label, source.old.name, target.new.name))
+        return exchanged
+
+    def _judge_cleared(self, column: ColumnPair, lost: int) -> None:
+        """A column has no values left. That is no loss if the migration cleared particular ones."""
+        if (values := self.scratch.count_values(self.before, column.before)) <= lost:
+            return
+        loss, assignments = Loss("Values", self.old.label, column.old.name, values), self._assignments(column)
+        is_targeted = assignments and all(a.value in ("null", "''") and self._is_targeted(a) for a in assignments)
+        if is_targeted or not self.scratch.has_other_values(self.before, column.before, self.hints.cleared):
+            self.found.warnings.append(f"Its condition matched {loss.describe()}, which were cleared.")
+        else:
+            self.found.losses.append(loss)
+
+    def _quoted_names(self, altered: Sequence[ColumnPair]) -> Iterator[Loss]:
+        """Yield the columns that were overwritten as a whole with a name that SQLite read as a string."""
+        for name in dict.fromkeys(self.new.quoted_names[len(self.old.quoted_names) :]):
+            namesakes = [column for column in self._added_columns() if column.new.name.lower() == name.lower()]
+            for column in (*altered, *namesakes):
+                if self._is_overwritten(column, name):
+                    yield Loss("QuotedName", self.old.label, name, target=column.old.name)
+
+    def _is_overwritten(self, column: ColumnPair, name: str) -> bool:
+        scratch, before, after = self.scratch, self.before, self.after
+        if not column.before or not (assignments := self._assignments(column)):
+            return scratch.all_contain(after, column.after, name)
+        for assignment in assignments:
+            words = parse_name(assignment.value, "sqlite")
+            if f'"{name.lower()}"' not in assignment.value or {"case", "iif", assignment.column}.intersection(words):
+                continue
+            if not self._is_targeted(assignment):
+                return True
+            had_values = not scratch.is_constant(before, column.before) and scratch.has_values(before, column.before)
+            if had_values and scratch.is_constant(after, column.after):
+                return not scratch.any_pair(before, after, column, equal=True)
+        return False
+
+    def _assignments(self, column: ColumnPair) -> list[Assignment]:
+        return [a for a in self.hints.assignments if self._is_in(frozenset({(a.names[0], a.column)}), column)]
+
+    def _is_targeted(self, assignment: Assignment) -> bool:
+        return assignment.is_targeted([column.name for column in (*self.old.columns, *self.new.columns)])
 
     def _is_in(self, named: frozenset[tuple[str, str]], column: ColumnPair) -> bool:
         pairs = ((self.old, column.old), (self.new, column.new))
@@ -61,12 +201,16 @@ class RowComparison:
         return (old.type, old.definition) != (new.type, new.definition) or self._is_in(self.hints.retyped, column)
 
     def _count_lost(self, differing: int, key: Sequence[ColumnPair]) -> int:
-        """Return how many of the differing rows were deleted or replaced, and not merely updated."""
+        """Return how many of the differing rows were deleted, and not merely updated."""
         scratch, before, after, old, new = self.scratch, self.before, self.after, self.old, self.new
         rows_after = scratch.count(after, "true")
         lost = differing
-        if key and (old.id != new.id or old.deletions == new.deletions):  # A row that keeps its key was updated.
-            lost = scratch.count_missing(before, after, key)
+        # A row that keeps a key was updated, even if by a delete and an insert. The effect check finds a table that
+        # was emptied and refilled, but it does not observe another program.
+        is_refilled = old.id == new.id and (new.inserted or 0) - (old.inserted or 0) >= rows_after
+        if not (self.hints is NO_HINTS and is_refilled):
+            for each in self._keys(key):
+                lost = lost and min(lost, scratch.count_missing(before, after, each))
         if old.is_partitioned and self.hints.updated and not self.hints.may_delete:
             lost = 0  # An UPDATE that moves a row to another partition is counted as a delete and an insert.
         elif old.id == new.id and old.inserted is not None and new.inserted is not None:
@@ -76,6 +220,21 @@ class RowComparison:
         elif not key:
             lost = 0  # Nothing distinguishes a replaced row from an updated one.
         return max(lost, scratch.count(before) - rows_after, 0)
+
+    def _keys(self, primary: Sequence[ColumnPair]) -> Iterator[Sequence[ColumnPair]]:
+        """Yield the primary key, and the unique keys that have a value in every row."""
+        if primary:
+            yield primary
+        for unique in (each for each in self.old.constraints if each.is_key):
+            key = [column for column in self.columns if column.old.name in unique.columns]
+            nulls = " OR ".join(f"{column.before} IS NULL" for column in key)
+            if (
+                key
+                and key != primary
+                and len(key) == len(unique.columns)
+                and not self.scratch.count(self.before, nulls)
+            ):
+                yield key
 
     def _pair(self, remaining: int, key: Sequence[ColumnPair], stable: Sequence[ColumnPair]) -> bool:
         """Pair the rows by key, or by the columns that kept their values. Return False if only their order is left."""

@@ -6,8 +6,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import json
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -97,8 +98,7 @@ class Scratch:
         return self.count(table, f"old AND octet_length({column}) > 0")
 
     def has_values(self, table: str, column: str) -> bool:
-        query = f"SELECT EXISTS (SELECT 1 FROM {table} WHERE old AND octet_length({column}) > 0)"
-        return bool(self.connection.execute(query).get)
+        return self._exists(f"{table} WHERE old AND octet_length({column}) > 0")
 
     def count_missing(self, before: str, after: str, columns: Sequence[ColumnPair], rows: str = "old") -> int:
         """Count the rows of `before` without a counterpart that has equal values. Duplicates count separately."""
@@ -121,13 +121,38 @@ class Scratch:
             return f"""SELECT {values}, row_number() OVER (PARTITION BY {values} ORDER BY rowid) AS n,
                               rowid AS id, old, '{alias}' AS side FROM {table} {alias}"""
 
+        same = f"a.rowid = b.rowid AND ({_values('b', columns)}) IS ({_values('a', columns)})"
+        self.connection.execute("DROP TABLE IF EXISTS pairs")
+        if not self._exists(f"{before} b WHERE NOT EXISTS (SELECT 1 FROM {after} a WHERE {same})"):  # saves the sorting
+            self.connection.execute(
+                f"CREATE TABLE pairs AS SELECT rowid AS before_id, rowid AS after_id FROM {before} WHERE old"
+            )
+            return self.count("pairs", "true")
         self.connection.execute(f"""
-            DROP TABLE IF EXISTS pairs;
             CREATE TABLE pairs AS
             SELECT max(id) FILTER (WHERE side = 'b') AS before_id, max(id) FILTER (WHERE side = 'a') AS after_id
             FROM ({numbered(before, "b")} UNION ALL {numbered(after, "a")}) b
             GROUP BY {_values("b", columns)}, n HAVING sum(old) = 2 ORDER BY 1""")
         return self.count("pairs", "true")
+
+    def any_pair(self, before: str, after: str, column: ColumnPair, *, equal: bool) -> bool:
+        """Return whether the column has an equal value, or a different one, in any of the paired rows."""
+        return self._exists(f"""
+            pairs CROSS JOIN {before} b ON b.rowid = before_id CROSS JOIN {after} a ON a.rowid = after_id
+            WHERE (b.{column.before} IS a.{column.after}) = {equal}""")
+
+    def is_constant(self, table: str, column: str) -> bool:
+        return not self._exists(f"{table} WHERE old AND {column} IS NOT (SELECT {column} FROM {table} WHERE old)")
+
+    def has_other_values(self, table: str, column: str, values: Collection[str]) -> bool:
+        others = f"octet_length({column}) > 0 AND {column} NOT IN (SELECT value FROM json_each(?))"
+        return self._exists(f"{table} WHERE old AND {others}", json.dumps(list(values)))
+
+    def all_contain(self, table: str, column: str, text: str) -> bool:
+        return not self._exists(f"{table} WHERE old AND instr(lower({column}), lower(?)) IS NOT TRUE", text)
+
+    def _exists(self, rows: str, *arguments: str) -> bool:
+        return bool(self.connection.execute(f"SELECT EXISTS (SELECT 1 FROM {rows})", arguments).get)
 
     def mark_all_as_old(self, table: str) -> None:
         self.connection.execute(f"UPDATE {table} SET old = 1 WHERE NOT old")

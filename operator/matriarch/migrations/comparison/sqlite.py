@@ -5,17 +5,22 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import apsw
 
+from matriarch.migrations.comparison.constraints import Constraint, parse_expression, unique_index
 from matriarch.migrations.comparison.scratch import interruptible
 from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.guards.sqlite import Lineage, LineageTracker, fold
-from matriarch.migrations.statements import QUALIFIED
+from matriarch.migrations.statements import QUALIFIED, split_clauses, split_statements
 from matriarch.postgres.sql import quote
 
+_UNIQUE_INDEXES = """
+    SELECT i.name, sql FROM pragma_index_list(?) i LEFT JOIN sqlite_schema s ON s.name = i.name AND type = 'index'
+    WHERE "unique" AND origin <> 'pk' ORDER BY 1
+"""
 _TRIGGER_NOTATION = re.compile(rf'^create trigger {QUALIFIED}|[\s"`]')
 
 
@@ -54,7 +59,6 @@ class SqliteValueReader:
             columns=columns,
             version=str(lineage.writes) if lineage and page else None,
             inserted=inserted if page else 0,  # A full-text index is updated by deleting and inserting.
-            deletions=lineage.deletes if lineage else None,
             storage=lineage.rebuilds if lineage else page,
             triggers=frozenset(trigger for trigger, _ in triggers),
             trigger_bodies=tuple((trigger, _TRIGGER_NOTATION.sub("", fold(sql))) for trigger, sql in triggers),
@@ -62,7 +66,30 @@ class SqliteValueReader:
             reuses_ids=reuses_ids,
             dropped_triggers=frozenset(lineage.dropped_triggers if lineage else ()),
             quoted_names=lineage.current.quoted_names if lineage else (),
+            constraints=tuple(self._read_constraints(name, columns)),
         )
+
+    def _read_constraints(self, table: str, columns: Sequence[ColumnState]) -> Iterator[Constraint]:
+        """SQLite does not report the names of constraints, so they are named as PostgreSQL would."""
+        names = [name for (name,) in self._query("SELECT name FROM pragma_table_xinfo(?)", table)]
+        if key := frozenset(column.name for column in columns if column.in_key):
+            yield Constraint("unique", f"{table}_pkey", key)
+        for index, sql in self._query(_UNIQUE_INDEXES, table):
+            parts = self._query("SELECT name, upper(coll) FROM pragma_index_xinfo(?) WHERE key", index)
+            definition, *predicate = split_clauses(sql or "", r"\bWHERE\b")
+            keys = definition.partition("(")[2]
+            if all(name for name, _ in parts):
+                keys = ",".join(f"lower({quote(name)})" if how == "NOCASE" else quote(name) for name, how in parts)
+            label = index if sql else "_".join([table, *(name for name, _ in parts), "key"])
+            yield unique_index(label, keys, "".join(predicate), names, "sqlite")
+        references = self._query('SELECT id, "from" FROM pragma_foreign_key_list(?)', table)
+        for number in dict(references):
+            children = [name for each, name in references if each == number]
+            yield Constraint("foreign key", "_".join([table, *children, "fkey"]), frozenset(children))
+        for (sql,) in self._query("SELECT sql FROM sqlite_schema WHERE name = ? AND sql LIKE '%check%'", table):
+            for rest in re.split(r"(?i)\bCHECK ?\(", next(split_statements(sql, "sqlite")).code)[1:]:
+                used, _ = parse_expression(split_clauses(rest, ";")[0], names, "sqlite")
+                yield Constraint("check", "_".join([table, *sorted(used), "check"]), used)
 
     def _query(self, sql: str, *arguments: str) -> list[Any]:
         with contextlib.suppress(apsw.SQLError):  # no sqlite_sequence, no rowid, or a module that is not loaded

@@ -7,6 +7,8 @@ from typing import Protocol
 
 import apsw
 
+from matriarch.migrations.comparison.constraints import Constraint
+
 
 @dataclass(frozen=True, slots=True)
 class ColumnState:
@@ -27,7 +29,6 @@ class TableState:
     columns: tuple[ColumnState, ...]
     version: str | None  # changes whenever a value may have changed
     inserted: int | None  # at least the number of new rows, apart from those that a rebuild copies
-    deletions: object  # changes when rows may have been deleted
     storage: int  # changes when the table is rebuilt
     triggers: frozenset[str]
     counter: int | None  # the last ID that was given out
@@ -38,6 +39,7 @@ class TableState:
     is_partitioned: bool = False
     highest_id: int = 0  # PostgreSQL: in the column of the counter
     trigger_bodies: tuple[tuple[str, str], ...] = ()  # SQLite: each name with the rest of its definition
+    constraints: tuple[Constraint, ...] = ()
 
 
 class ValueReader(Protocol):

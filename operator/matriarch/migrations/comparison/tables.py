@@ -3,32 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
+from matriarch.migrations.comparison.constraints import Constraint
 from matriarch.migrations.comparison.hints import NO_HINTS, Hints
-from matriarch.migrations.comparison.rows import RowComparison
+from matriarch.migrations.comparison.rows import Differences, RowComparison
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch, interruptible, open_scratch
 from matriarch.migrations.comparison.state import TableState, ValueReader
 from matriarch.migrations.drivers.base import Database
-from matriarch.migrations.guards.losses import Loss, count_rows
-
-
-@dataclass(frozen=True, slots=True)
-class ChangedRows:
-    table: str
-    rows: int
-
-    def describe(self) -> str:
-        return f"{count_rows(self.rows)} of {self.table}"
-
-
-@dataclass(slots=True)
-class Differences:
-    losses: list[Loss] = field(default_factory=list)
-    changed: list[ChangedRows] = field(default_factory=list)
-    not_compared: list[str] = field(default_factory=list)  # tables whose rows cannot be read
+from matriarch.migrations.guards.losses import Loss
 
 
 @dataclass(slots=True)
@@ -40,6 +26,8 @@ class _Watched:
     columns: set[str]
     triggers: frozenset[str]
     counter: int
+    constraints: list[Constraint]
+    lost_constraints: dict[Loss, Constraint] = field(default_factory=dict)
 
 
 @contextlib.contextmanager
@@ -60,7 +48,8 @@ class Comparison:
         reader = await copy.value_reader()
         await self._watch_all(reader, await reader.read_states())
 
-    async def compare(self, copy: Database, hints: Hints = NO_HINTS) -> Differences:
+    async def compare(self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = ()) -> Differences:
+        """`observed` has the losses that the effect check found, which the values may disprove."""
         found = Differences()
         if not self._watched:
             return found
@@ -69,20 +58,48 @@ class Comparison:
         by_id = {state.id: state for state in states if state.id is not None}
         taken = by_id.keys() & {table.state.id for table in self._watched}
         by_label = {state.label: state for state in states if state.id not in taken}
+        labels = {table.state.label for table in self._watched}
+        added = [state for state in by_label.values() if state.label not in labels and not state.is_partition]
         for table in list(self._watched):
-            if new := by_id.get(table.state.id or 0) or by_label.get(table.state.label):
+            label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
+            suspected = [loss for loss in observed if loss.table == label and self._count(table) != 0]
+            if new is None and (new := await self._find_copy(reader, table, added)):
+                added.remove(new)
+            if new is not None:
                 await self._compare_table(reader, table, new, hints, found)
+                found.losses += _not_disproved(suspected, found, hints)
                 continue
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
-                found.losses.append(Loss("Table", table.state.label, rows=rows))
+                found.losses.append(Loss("Table", label, rows=rows))
         if any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses):
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
             await self._watch_all(reader, states)
         return found
 
-    def is_repaired(self, loss: Loss) -> bool:
-        """Return whether a later migration has restored a lost trigger or counter."""
+    async def _find_copy(self, reader: ValueReader, table: _Watched, added: Sequence[TableState]) -> TableState | None:
+        """Return the new table that has all rows of a dropped one, by the names or the order of its columns."""
+        old, before, scratch = table.state, table.rows, self._scratch
+        if before is None or not scratch.count(before):
+            return None
+        for new in added:
+            pairs = _pair_columns(old, new, table.columns)
+            if len(old.columns) == len(new.columns) and len(pairs) < len(table.columns):
+                pairs = [ColumnPair(column, new.columns[n], f"c{n}", f"c{n}") for n, column in enumerate(old.columns)]
+            if len(pairs) >= len(table.columns) and (after := await scratch.store(reader, new)):
+                missing = await interruptible(scratch.connection, partial(scratch.count_missing, before, after, pairs))
+                scratch.drop(after)
+                if not missing:
+                    return new
+        return None
+
+    def unrepaired(self, losses: Iterable[Loss]) -> list[Loss]:
+        """Leave out the triggers, counters and constraints that a later migration has restored."""
+        return [loss for loss in losses if not self._is_repaired(loss)]
+
+    def _is_repaired(self, loss: Loss) -> bool:
+        if loss.kind in ("Unique", "Constraint"):
+            return not any(loss in table.lost_constraints for table in self._watched)
         tables = (table.state for table in self._watched if table.state.label == loss.table)
         if loss.kind == "Counter":
             return any((table.counter or 0) >= self._lost_counters[loss.table] for table in tables)
@@ -98,37 +115,42 @@ class Comparison:
                     self._scratch.mark_all_as_old(table.rows)
             elif not state.is_partition:  # Its rows are compared as part of the partitioned table.
                 rows = await self._scratch.store(reader, state)
-                self._watched.append(_Watched(state, rows, columns, state.triggers, state.counter or 0))
+                self._watched.append(
+                    _Watched(state, rows, columns, state.triggers, state.counter or 0, [*state.constraints])
+                )
 
     async def _compare_table(
         self, reader: ValueReader, table: _Watched, new: TableState, hints: Hints, found: Differences
     ) -> None:
         old, scratch = table.state, self._scratch
+        pairs = _pair_columns(old, new, table.columns)
+        names = {pair.old.name: pair.new.name for pair in pairs}
         if old.version is None or (old.id, old.version, old.columns) != (new.id, new.version, new.columns):
-            pairs, count = _pair_columns(old, new, table.columns), self._count(table)
-            dropped = table.columns - {pair.old.name for pair in pairs}
-            for index, column in enumerate(old.columns):
-                if column.name in dropped and (table.rows is None or scratch.has_values(table.rows, f"c{index}")):
-                    found.losses.append(Loss("Column", old.label, column.name, count))
+            dropped = [
+                column
+                for index, column in enumerate(old.columns)
+                if column.name in table.columns - names.keys()
+                and (table.rows is None or scratch.has_values(table.rows, f"c{index}"))
+            ]
             rows = await scratch.store(reader, new)
             if table.rows is None or rows is None:
+                found.losses += [Loss("Column", old.label, column.name, self._count(table)) for column in dropped]
                 found.not_compared.append(old.label)
             else:
-                comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, hints)
-                losses, changed = await interruptible(scratch.connection, comparison.run)
-                if losses or changed or (count and len(pairs) < len(new.columns)):  # It may have filled a new column.
-                    names = dict.fromkeys(new.quoted_names[len(old.quoted_names) :])
-                    found.losses += [Loss("QuotedName", old.label, name) for name in names]
-                found.losses += losses
-                found.changed += [ChangedRows(old.label, changed)] * (changed > 0)
+                comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, found)
+                names |= await interruptible(scratch.connection, comparison.run)
                 scratch.drop(table.rows)
-            table.rows, table.columns = rows, {pair.new.name for pair in pairs}
-        if (old.id, old.storage) != (new.id, new.storage):
-            found.losses += _rebuild_losses(table, new)
-        elif new.counter is not None and new.counter < min(table.counter, new.highest_id):
-            found.losses.append(Loss("Counter", old.label))
-        if Loss("Counter", old.label) in found.losses:
+            table.rows, table.columns = rows, set(names.values())
+        found.dropped += _follow_constraints(table, new, names)
+        is_rebuilt = (old.id, old.storage) != (new.id, new.storage)
+        if is_rebuilt:
+            found.losses += _lost_triggers(table, new)
+        if new.counter is not None and new.counter < table.counter:
             self._lost_counters.setdefault(old.label, table.counter)
+            if new.counter < new.highest_id:  # Inserts would fail.
+                found.losses.append(Loss("Counter", old.label))
+            elif is_rebuilt and not old.reuses_ids:  # Only the IDs of deleted rows are given out again.
+                found.dropped.append(Loss("Counter", old.label))
         table.state, table.counter = new, min(table.counter, new.counter or 0)
 
     def _count(self, table: _Watched) -> int | None:
@@ -145,11 +167,33 @@ def _pair_columns(old: TableState, new: TableState, names: set[str]) -> list[Col
     ]
 
 
-def _rebuild_losses(table: _Watched, new: TableState) -> Iterator[Loss]:
+def _not_disproved(observed: Sequence[Loss], found: Differences, hints: Hints) -> Iterator[Loss]:
+    """Yield the observed losses that the comparison has not found, because other rows have taken the same keys."""
+    for loss in observed:
+        is_copied = loss.table.rpartition(".")[2].lower() in hints.copied
+        is_changed = any(rows.table == loss.table for rows in found.changed)
+        is_refilled = loss.kind == "Table" and is_changed and not is_copied
+        # The rows of a partition may have moved to another.
+        is_emptied = loss.kind == "Rows" and loss.rows is None and (is_changed or loss.column is None)
+        is_known = any(each.object_name == loss.object_name for each in found.losses)
+        if not is_known and (is_emptied or is_refilled or loss.table in found.not_compared):
+            yield loss
+
+
+def _follow_constraints(table: _Watched, new: TableState, names: Mapping[str, str]) -> list[Loss]:
+    """Update the table's constraints, and return those that this migration has lost."""
+    names = {column.name: column.name for column in new.columns} | dict(names)
+    earlier = table.lost_constraints
+    known = [*earlier.items(), *((each.as_loss(table.state.label), each) for each in table.constraints)]
+    current = [(loss, renamed) for loss, each in known if (renamed := each.renamed(names))]
+    table.constraints = [each for _, each in current if each.is_enforced_by(new.constraints)]
+    table.lost_constraints = {loss: each for loss, each in current if each not in table.constraints}
+    return [loss for loss in table.lost_constraints if loss not in earlier]
+
+
+def _lost_triggers(table: _Watched, new: TableState) -> Iterator[Loss]:
     old = table.state
     bodies = {body for _, body in new.trigger_bodies}
     renamed = {name for name, body in old.trigger_bodies if body in bodies}
     for trigger in sorted((table.triggers & old.triggers) - new.triggers - new.dropped_triggers - renamed):
         yield Loss("Trigger", old.label, trigger)
-    if not old.reuses_ids and new.counter is not None and new.counter < table.counter:
-        yield Loss("Counter", old.label)

@@ -64,6 +64,7 @@ class Table:
 class StepResult:
     lock: Lock | None = None  # if locks were observed, the strongest on a table that existed before the step
     warnings: tuple[str, ...] = ()
+    losses: tuple[Loss, ...] = ()  # those that the step was allowed
 
 
 @dataclass
@@ -75,13 +76,16 @@ class StepError(Exception):
     line: int | None = None
     uncertain: bool = False  # the connection was lost while the step may have been committing
     needs_commits: bool = False  # the statements cannot share a transaction, and the attempt has left no trace
+    needs_cascades: bool = False  # SQLite: without foreign key actions, the step would have left orphans
+    losses: tuple[Loss, ...] = ()  # those that the step was not allowed
 
 
-def destructive_error(losses: Sequence[Loss], line: int | None, *, committed: bool = False) -> StepError:
-    more = f" and {len(losses) - 5} more" if losses[5:] else ""
-    lost = ", ".join(loss.describe() for loss in losses[:5])
-    verb = "has destroyed" if committed else "would destroy"
-    return StepError(MigrationReason.DESTRUCTIVE, f"It {verb} {lost}{more}", line)
+def refuse_losses(step: Step, losses: Sequence[Loss]) -> None:
+    """Raise StepError unless the step is allowed all of them."""
+    if refused := tuple(dict.fromkeys(loss for loss in losses if not step.allowance.covers(loss.object_name))):
+        verb = "would destroy" if step.transactional else "has destroyed"
+        lost = ", ".join(loss.describe() for loss in refused)
+        raise StepError(MigrationReason.DESTRUCTIVE, f"It {verb} {lost}", losses=refused)
 
 
 class Database(Protocol):
@@ -109,7 +113,7 @@ class Database(Protocol):
         """Run the step and then save the history row, in the same transaction if there is one. Raises StepError."""
 
     async def watch_existing_data(self) -> None:
-        """From now on, roll back a step that destroys data that exists now, unless it has `may_destroy`."""
+        """From now on, roll back a step that destroys data that exists now, unless its allowance covers that."""
 
     async def read_side_effects(self) -> list[Loss]:
         """Return the losses since `watch_existing_data` that stop no step: emptied tables, and what CASCADE dropped."""

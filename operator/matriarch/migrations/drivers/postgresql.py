@@ -210,8 +210,10 @@ class PostgresDatabase:
 
     async def watch_existing_data(self) -> None:
         with _translate_errors():
-            existing = await tables_with_rows(self._session, await self.read_tables())
-            self._deploy = DeployState(CascadeWatch(self._session), existing)
+            tables = await self.read_tables()
+            existing = await tables_with_rows(self._session, tables)
+            empty = {table.id: table for table in tables if table.id and table.id not in existing}
+            self._deploy = DeployState(CascadeWatch(self._session), existing, empty)
             await self._deploy.cascades.start()
 
     async def read_side_effects(self) -> list[Loss]:
@@ -262,23 +264,25 @@ class PostgresDatabase:
             tables = await session.fetch(_RELATION_TABLES, list(HISTORY_TABLES.values())) if observe_locks else []
             if step.transactional:
                 await session.execute(self._begin)
-                await self.run_guarded(step)
+                losses = await self.run_guarded(step)
                 if observe_locks:
                     lock = await self._strongest_lock({row[0]: row[1] for row in tables})
                 may_have_committed = True
                 await session.execute(f"{self._save_row(table, make_row())}; COMMIT")
             else:
-                async with StepGuard(session, self._deploy, step).around(step.statements):
+                guard = StepGuard(session, self._deploy, step)
+                async with guard.around(step.statements):
                     await self._run_outside_transaction(step.statements[0])
                     await session.repeat_dropped_settings()
+                losses = guard.losses
                 lock = _documented_lock(step.statements[0]) if observe_locks else None
                 await session.execute(self._save_row(table, make_row()))
         except (StepError, *DRIVER_ERRORS) as error:
             raise await self._abort(step_error(error, step.statements, uncertain=may_have_committed)) from error
-        return StepResult(lock)
+        return StepResult(lock, losses=tuple(losses))
 
-    async def run_guarded(self, step: Step) -> None:
-        """Run the statements in the open transaction. Raises StepError or asyncpg's errors."""
+    async def run_guarded(self, step: Step) -> list[Loss]:
+        """Run the statements in the open transaction, and return their losses. Raises StepError or asyncpg's errors."""
         guard = StepGuard(self._session, self._deploy, step)
         for batch in step.batches():
             async with guard.around(batch):
@@ -288,6 +292,7 @@ class PostgresDatabase:
                 except DRIVER_ERRORS as error:
                     raise step_error(error, batch) from error
         await guard.finish()
+        return guard.losses
 
     async def _abort(self, error: StepError) -> StepError:
         """Roll back. A rollback does not rewind sequences, so a step that has used one must not be started again."""

@@ -11,6 +11,7 @@ import contextlib
 import fcntl
 import math
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -30,8 +31,8 @@ from matriarch.migrations.drivers.base import (
     StepResult,
     Table,
     Timeouts,
-    destructive_error,
     poll_lock,
+    refuse_losses,
 )
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.guards.sqlite import LineageTracker
@@ -65,6 +66,7 @@ _TABLES = """
     SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual')
     AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_litestream_*' ORDER BY name
 """
+_EXTERNAL_CONTENT = re.compile(r"""(?is)\bUSING\s+fts(5vocab|4aux|[45]\b.*[(,]\s*content\s*=\s*['"`\[]?\w)""")
 _CHANGES_CONNECTION = r"PRAGMA (?!defer_foreign_keys|foreign_key_check)"
 _QUOTED_NAME = '"{}" is no column, so SQLite read it as a string. Correct the name, or use single quotes.'
 _EXTENSION_ERRORS = ("no such module", "no such function", "no such collation", "no such tokenizer", "not authorized")
@@ -137,9 +139,11 @@ class SqliteDatabase:
     async def reset_session(self) -> None:
         if self._has_settings:
             self._reconnect()
+        with self._translate_errors():
+            self._tracker.update_labels()
 
     async def watch_existing_data(self) -> None:
-        names = await self._table_names()
+        names = await self._tables_with_own_data()
         self._tracker, self._is_watching = LineageTracker(self._connection), True
         await self._in_thread(lambda: self._tracker.watch(names))
 
@@ -148,7 +152,7 @@ class SqliteDatabase:
 
     async def value_reader(self) -> SqliteValueReader:
         tracker = self._tracker if self._is_watching else None
-        return SqliteValueReader(self._connection, await self._table_names(), tracker)
+        return SqliteValueReader(self._connection, await self._tables_with_own_data(), tracker)
 
     async def read_procedures(self) -> list[tuple[str, str]]:
         return []
@@ -179,17 +183,17 @@ class SqliteDatabase:
     async def run_step(
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
-        warnings = await self._in_thread(lambda: self._run_step(step, table, make_row))
-        return StepResult(Lock("DatabaseWriteLock") if observe_locks else None, tuple(warnings))
+        result = await self._in_thread(lambda: self._run_step(step, table, make_row))
+        return replace(result, lock=Lock("DatabaseWriteLock") if observe_locks else None)
 
-    def _run_step(self, step: Step, table: str, make_row: Callable[[], HistoryRow]) -> list[str]:
+    def _run_step(self, step: Step, table: str, make_row: Callable[[], HistoryRow]) -> StepResult:
         line, warnings = None, []
         self._has_settings |= any(statement.match(_CHANGES_CONNECTION) for statement in step.statements)
         try:
             self._connection.pragma("foreign_keys", step.foreign_keys)  # This has no effect inside a transaction.
             with self._transaction() if step.transactional else contextlib.nullcontext():
                 orphans = Counter[str]() if step.foreign_keys else self._count_orphans()
-                self._tracker.begin()
+                self._tracker.begin(may_undo=bool(step.without_cascades))
                 for index, statement in enumerate(step.statements):
                     line = statement.line
                     if (name := name_read_as_string(self._connection, statement)) is not None:
@@ -197,11 +201,12 @@ class SqliteDatabase:
                     with foreign_key_actions(self._connection, step, index), self._tracker.around(statement, name):
                         self._execute(statement.text)
                 line = None
-                if (losses := self._tracker.finish()) and not step.may_destroy:
-                    raise destructive_error(losses, None)
+                losses = self._tracker.finish(warnings.append)
+                refuse_losses(step, losses)
                 if not step.foreign_keys and (added := self._count_orphans() - orphans):
                     tables = ", ".join(f"{count} in {name}" for name, count in added.items())
-                    raise StepError(MigrationReason.FAILED, f"rows would violate a foreign key: {tables}")
+                    message = f"rows would violate a foreign key: {tables}"
+                    raise StepError(MigrationReason.FAILED, message, needs_cascades=self._tracker.undo())
                 self._save_row(table, make_row())
         except apsw.Error as error:
             reasons: dict[type, MigrationReason] = {
@@ -210,7 +215,7 @@ class SqliteDatabase:
             }
             message = f"{error}. {_NO_EXTENSIONS}" if str(error).startswith(_EXTENSION_ERRORS) else str(error)
             raise StepError(reasons.get(type(error), MigrationReason.FAILED), message, line) from error
-        return warnings
+        return StepResult(warnings=tuple(warnings), losses=tuple(losses))
 
     def _execute(self, sql: str) -> None:
         self._deadline = time.monotonic() + (self._timeouts.statement or math.inf)
@@ -256,6 +261,12 @@ class SqliteDatabase:
 
     async def _table_names(self) -> list[str]:
         return [name for (name,) in await self._query(_TABLES) if name not in HISTORY_TABLES.values()]
+
+    async def _tables_with_own_data(self) -> list[str]:
+        """Leave out the full-text indexes whose content is in another table."""
+        virtual = await self._query("SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage = 0")
+        indexes = {name for name, sql in virtual if _EXTERNAL_CONTENT.search(sql)}
+        return [name for name in await self._table_names() if name not in indexes]
 
     async def query(self, sql: str) -> list[tuple[Any, ...]]:
         return await self._query(sql)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
+from matriarch.common.jsonclass import LEFT_OUT
+
 LossKind = Literal[
-    "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName",
-    "Trigger", "Policy", "Default", "Constraint", "GeneratedColumn", "Index", "Rule", "View",
+    "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName", "Exchanged",
+    "Trigger", "Policy", "Default", "Constraint", "GeneratedColumn", "Index", "Unique", "Rule", "View",
 ]  # fmt: skip
 
 
@@ -15,29 +17,39 @@ LossKind = Literal[
 class Loss:
     kind: LossKind
     table: str
-    column: str | None = None  # or the name of a trigger, a policy or another part of the table
+    column: str | None = None  # or the name of a trigger, a partition or another part of the table
     rows: int | None = None  # the rows that were affected; None if they were not counted
+    target: str | None = field(default=None, metadata=LEFT_OUT)  # the column that got the wrong values
+
+    @property
+    def object_name(self) -> str:
+        """The name by which the user allows this loss."""
+        part = {"Rows": None, "Counter": "id-counter", "QuotedName": self.target}.get(self.kind, self.column)
+        return self.table if part is None else f"{self.table}.{part}"
 
     def describe(self) -> str:
         counted = "" if self.rows is None else f" ({count_rows(self.rows)})"
         return {
             "Table": f"table {self.table}{counted}",
             "Column": f"column {self.table}.{self.column}{counted}",
-            "Rows": f"{'all rows' if self.rows is None else count_rows(self.rows)} of {self.table}",
+            "Rows": f"{'all rows' if self.rows is None else count_rows(self.rows)} of {self.column or self.table}",
+            "Exchanged": f"values of {self.table}.{self.column}, which a rebuild put into column {self.target}",
+            "Unique": f"unique index {self.column} of {self.table}",
             "Values": f"all values of {self.table}.{self.column}{counted}",
             "Precision": f"values of {self.table}.{self.column} in a change of type{counted}",
             "Default": f"the default of {self.table}.{self.column}",
             "GeneratedColumn": f"generated column {self.table}.{self.column}",
             "View": f"view {self.table}",
             "Counter": f"the ID counter of {self.table}",
-            "QuotedName": f'values of {self.table}, because "{self.column}" is no column and was read as a string',
+            "QuotedName": f'values of {self.object_name}, because the unknown name "{self.column}" became a string',
         }.get(self.kind, f"{self.kind.lower()} {self.column} of {self.table}")
 
 
 def side_effect_warning(loss: Loss) -> str:
     """Describe a loss that does not stop a deploy, because it is often intended."""
     if loss.kind == "Rows":
-        return f"A DELETE removed {loss.describe()}. If its condition was meant to keep some, restore them."
+        counted = f" ({count_rows(loss.rows)})" if loss.rows else ""
+        return f"A DELETE removed all rows of {loss.table}{counted}. If it was meant to keep some, restore them."
     return f"CASCADE also dropped {loss.describe()}. Create it again if the application needs it."
 
 

@@ -7,9 +7,11 @@ instead of being raised, because the database's history decides whether they mat
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import unquote
 
 from matriarch.migrations.source import drizzle, flyway, numbered, prisma
 from matriarch.migrations.source.folder import list_folder, unpaired_down_files
@@ -19,6 +21,9 @@ from matriarch.migrations.statements import Engine
 
 __all__ = ["Engine", "MigrationFile", "MigrationSource", "Tool", "read_migrations"]
 
+# As Go's drivers write it: _fk=1, _foreign_keys=on or _pragma=foreign_keys(1)
+_FOREIGN_KEYS = re.compile(r"[?&](_fk|(_|_pragma=)?foreign_keys) ?[=(] ?(?P<on>1|on|true|yes)?", re.IGNORECASE)
+
 
 def read_migrations(
     directory: Path | str,
@@ -27,10 +32,12 @@ def read_migrations(
     placeholders: Mapping[str, str] | None = None,
     environment: Mapping[str, str] | None = None,
     flat: bool = False,
+    url: str = "",
 ) -> MigrationSource:
     """Read all migrations. Raises Refused (BadMigrationSource, PrismaUnsupported).
 
     Flyway and goose also take placeholders from `environment`. `flat` means that the folder is a mounted ConfigMap.
+    The database's `url` may state whether SQLite's foreign keys are on.
     """
     directory = Path(directory).expanduser()
     try:
@@ -44,7 +51,13 @@ def read_migrations(
             return prisma.read(folder, tool)
         reader = flyway.read if flyway.matches(folder) else numbered.read
         source = reader(folder, Placeholders(placeholders or {}, environment or {}))
-        return replace(source, warnings=(*source.warnings, *unpaired_down_files(folder, source.files)))
+        files = source.files
+        if setting := _FOREIGN_KEYS.search(unquote(url)):
+            files = tuple(
+                replace(file, foreign_keys="on" if setting["on"] else file.foreign_keys, may_cascade=False)
+                for file in files
+            )
+        return replace(source, files=files, warnings=(*source.warnings, *unpaired_down_files(folder, files)))
     except OSError as error:
         raise bad_source(
             f"Cannot read {error.filename}: {error.strerror}. Check the path of the migrations directory."

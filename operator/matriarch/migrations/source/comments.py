@@ -14,6 +14,7 @@ _NEW_STATEMENT = re.compile(
     re.IGNORECASE | re.DOTALL,
 )
 _ONLY_SQLITE = re.compile(r"/\*|`|\[(?<![\w\])]\[)[\w ]*\w\w'")
+_FRAME = re.compile(r"(?i);?|(COMMIT|END)(\s+(WORK|TRANSACTION))?|PRAGMA\s+\w*foreign_key[\w\s=]*")
 _LONE_CR = re.compile(r"\r(?!\n)")
 # pg_dump brackets its output with these psql commands. They forbid other psql commands, which never run here.
 _RESTRICT = re.compile(r"^\\(un)?restrict \w+", re.MULTILINE)
@@ -55,7 +56,8 @@ def find_comments(sql: str) -> Iterator[Comment]:
 
 
 def has_statements(sql: str) -> bool:
-    return any(kind != "comment" and sql[start:end].strip() not in ("", ";") for kind, start, end in tokens(sql))
+    """Return whether there is more than comments and what closes a transaction or a table rebuild."""
+    return any(kind != "comment" and not _FRAME.fullmatch(sql[start:end].strip()) for kind, start, end in tokens(sql))
 
 
 def line_at(sql: str, position: int) -> int:

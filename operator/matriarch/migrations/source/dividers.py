@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from matriarch.migrations.source.comments import Comment, has_statements
+from matriarch.migrations.source.comments import Comment, has_statements, tokens
 from matriarch.migrations.statements import QUALIFIED, parse_name, split_statements
 
 _DOWN = r"(?:downs?|downgrade|undo|roll(?:ed)? ?back|revert|reverse|backwards?)"
@@ -57,7 +57,7 @@ def find_unknown_divider(sql: str, comments: Sequence[Comment]) -> Comment | Non
     has_up = bool(candidates) and any(_is_up_heading(comment) for comment in headings)
     labels = [comment for comment in candidates if _LABEL.match(comment.text)]  # Several are notes on single steps.
     for comment in candidates:
-        if (
+        if not _is_note_between_additions(sql, comment) and (
             _divides(sql, comment, has_up=has_up)
             or _answers_up_heading(sql, comment, headings)
             or (labels == [comment] and _labels_reversal(sql, comment))
@@ -92,6 +92,16 @@ def _is_note(comment: Comment, after: str) -> bool:
     """Return whether the comments say how to undo the previous statement by hand."""
     note = _COMMENTED_SQL.match(after) or _NOT_NEEDED.match(after)
     return ";" in comment.text or (note is not None and not has_statements(note[0]))
+
+
+def _is_note_between_additions(sql: str, comment: Comment) -> bool:
+    """Return whether the undoing is commented out, and the statements below it only add more to the schema."""
+    before, after = sql[: comment.start], sql[comment.end :]
+    comments = after[: next((start for _, start, end in tokens(after) if has_statements(after[start:end])), 0)]
+    if not re.search(r"(?i)\b(DROP|DELETE|UPDATE|RENAME)\b", comment.text + comments):
+        return False
+    created = set(_objects(after, *_CREATES))
+    return None not in created and created.isdisjoint(_objects(before, *_CREATES, *_DROPS))
 
 
 def _labels_reversal(sql: str, comment: Comment) -> bool:

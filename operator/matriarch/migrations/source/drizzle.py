@@ -19,13 +19,18 @@ def find_journal(folder: Folder) -> Path | None:
 
 
 def read(folder: Folder, journal: Path) -> MigrationSource:
+    entries: dict[str, int | None]
+    warnings: list[str] = []
     try:
         document = json.loads((folder.root / journal).read_bytes())
         entries = {str(entry["tag"]): int(entry["when"]) for entry in document["entries"]}
     except (ValueError, KeyError, TypeError, OverflowError) as error:
-        raise bad_source(
-            f"{folder.root / journal} is not a valid Drizzle journal: {error}. Restore it from version control."
-        ) from None
+        problem = f"{folder.root / journal} is not a valid Drizzle journal: {error}. Restore it from version control."
+        names = sorted((path.stem for path in folder.sql_files()), key=file_number)
+        if not names or len(set(map(file_number, names)) - {()}) < len(names):
+            raise bad_source(problem) from None
+        entries = dict.fromkeys(names)
+        warnings.append(f"{problem} Until then, all files run in the order of their numbers.")
     paths = {path.stem: path for path in folder.sql_files() if path.stem in entries or file_number(path.stem)}
     files = [whole_file(tag, folder.text(paths[tag]), "Drizzle", when) for tag, when in entries.items() if tag in paths]
     # These stay in the source, because the history may list them.
@@ -36,7 +41,7 @@ def read(folder: Folder, journal: Path) -> MigrationSource:
         "sql",
         tuple(files),
         layout="Drizzle",
-        warnings=ignored_by("Drizzle", folder.leftovers(paths.values())),
+        warnings=(*warnings, *ignored_by("Drizzle", folder.leftovers(paths.values()))),
         refusals=tuple(
             f"{journal} lists {tag}.sql, which is missing. Restore it." for tag in entries if tag not in paths
         ),

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from matriarch.migrations.source.folder import Folder, ignored_by
 from matriarch.migrations.source.model import Kind, MigrationFile, MigrationSource
-from matriarch.migrations.source.names import file_number, is_code, is_down, is_sql
+from matriarch.migrations.source.names import file_number, is_code, is_down, is_set_aside, is_sql
 from matriarch.migrations.source.numbered import remove_duplicates
-from matriarch.migrations.source.placeholders import Placeholders, replace_flyway
+from matriarch.migrations.source.placeholders import Placeholders, only_in_strings, replace_flyway
 from matriarch.migrations.statements import split_statements
 
 _VERSION = r"\d+([._]\d+)*(__|$)"
@@ -72,6 +72,11 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
             files[path] = folder.migration(path)
         else:
             warnings.append(f"{path} is not run. If it is in one of Flyway's locations, deploy with Flyway instead.")
+    versions = {file_number(path.stem) for path in files if len(path.parts) == 1} - {()}
+    for path in [path for path in files if is_set_aside(path) and file_number(path.stem) in versions]:
+        if VERSIONED.match(path.stem):
+            warnings.append(f"{path} is not run, because a migration outside its folder has the same version.")
+            del files[path]
     refusals += remove_duplicates(files)
     ordered = tuple(_add_callbacks(file, each) for file in sorted(files.values(), key=_position))
     return MigrationSource("sql", ordered, None, "Flyway", tuple(warnings), tuple(refusals))
@@ -134,8 +139,9 @@ def _replace_placeholders(file: MigrationFile, path: Path, settings: dict[str, s
     start, end = settings.get("placeholderprefix", "").strip(), settings.get("placeholdersuffix", "").strip()
     replaced = replace_flyway(file, values, start or "${", end or "}")
     is_configured = "${flyway:" in file.sql or any(name.startswith("placeholder") for name in settings)
-    if replaced.refusal != file.refusal and file_number(file.name) and not (is_configured or file.unread_before_0_4):
-        return replace(file, unset_placeholder=replaced.refusal)
+    may_be_text = file_number(file.name) and not (is_configured or file.unread_before_0_4)
+    if replaced.refusal != file.refusal and may_be_text and only_in_strings(file.sql):
+        return replace(file, warning=f"it runs unchanged, although {replaced.refusal}")
     if file.kind != "repeatable":
         return replaced
     if "${flyway:timestamp}" in file.text:  # Flyway's idiom for a file that runs in every deploy

@@ -36,12 +36,12 @@ class MigrationFile:
     transactional: bool = True  # False if the file has a no-transaction directive
     up_sql: str | None = field(default=None, repr=False)  # None: the whole text
     foreign_keys: ForeignKeys = "on"  # on SQLite, until the file sets the pragma
+    may_cascade: bool = False  # "off" is a guess, so they are switched on if the file would leave orphans
     kind: Kind = "versioned"
     markers: Layout | None = None  # the tool whose section markers the file has
     has_down: bool = False  # the file has a down section with statements
     refusal: str | None = None  # why the file cannot run; this matters only while it is pending
     warning: str | None = None  # shown while it is pending
-    unset_placeholder: str | None = None  # a refusal, except where Matriarch before 0.4 ran `${name}` as text
     ignored: str | None = None  # why its own tool would not run it
     unread_before_0_4: bool = False  # Matriarch before 0.4 skipped such a file silently
     created_at: int | None = None  # epoch milliseconds, by which Drizzle's history identifies the migration

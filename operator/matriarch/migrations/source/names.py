@@ -9,6 +9,10 @@ DIESEL_DATE = r"\d{4}-\d\d-\d\d-\d{6}(?:-\d+)?"
 _NUMBER = re.compile(rf"[VvB](\d+(?:[._]\d+)*)__|({DIESEL_DATE})|[Vv]?(\d+(?:\.\d+)*)")
 _PUNCTUATION = " _-,;:!?.'()[]{}@&#%+=~$"
 _DOWN_WORD = "(down|downs|downgrade|undo|rollback|revert)"
+_SET_ASIDE = re.compile(
+    r"(?i)(?<![a-z])(seed|fixture|sample|example|demo|dev|test|archiv|old|legacy|backup|squash|draft|wip|manual|script"
+    r"|quer|doc|template|rollback|downs?\b)"
+)
 _CODE = re.compile(r"\.(go|[cm]?[jt]s|py|rb|rs|php|exs|cs|java|class|kt|scala|groovy|sh|bash|ps1|bat|cmd|pg?sql|ddl)$")
 _CODE_COMPANION = re.compile(r"_test\.go$|\.(d|test|spec)\.[cm]?[jt]s$|\$.*\.class$")
 
@@ -40,6 +44,11 @@ def is_down(path: Path) -> bool:
 def suggests_down(name: str) -> bool:
     """Return whether a folder, or a file that shares its number with another, is named as the down half."""
     return bool(re.search(rf"(^|[._-]){_DOWN_WORD}$|\.{_DOWN_WORD}\.", name, re.IGNORECASE))
+
+
+def is_set_aside(path: Path) -> bool:
+    """Return whether the file is in a subfolder whose name says that it holds no pending migrations."""
+    return any(_SET_ASIDE.search(folder) and not file_number(folder) for folder in path.parts[:-1])
 
 
 def is_code(path: Path) -> bool:

@@ -12,7 +12,15 @@ from pathlib import Path
 from matriarch.migrations.source.comments import has_statements
 from matriarch.migrations.source.folder import Folder, ignored_by
 from matriarch.migrations.source.model import ForeignKeys, Layout, MigrationFile, MigrationSource, bad_source
-from matriarch.migrations.source.names import DIESEL_DATE, diesel_version, file_number, is_code, is_sql, suggests_down
+from matriarch.migrations.source.names import (
+    DIESEL_DATE,
+    diesel_version,
+    file_number,
+    is_code,
+    is_set_aside,
+    is_sql,
+    suggests_down,
+)
 from matriarch.migrations.source.placeholders import Placeholders, replace_goose
 from matriarch.migrations.statements import QUALIFIED, parse_name, split_statements
 
@@ -60,7 +68,7 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
         elif layout != "plain":
             warnings += ignored_by(layout, [path])
         elif not suggests_down(path.parent.name):
-            refusals.append(
+            (refusals if _is_misplaced(path, files) else warnings).append(
                 f"{path} is not run, because it is in a subfolder. Move it beside the migrations or out of the "
                 "directory, or use its folder as the directory."
             )
@@ -68,8 +76,17 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
     as_text = layout == "dbmate" and any("migrate:down" in file.text for file in files.values())
     if layout == "dbmate" and not as_text:
         files = {path: replace(file, foreign_keys="on") for path, file in files.items()}
+    if layout != "Diesel" and not any(file.has_down for file in files.values()):  # It may be written for Matriarch.
+        unsure = [path for path, file in files.items() if file.foreign_keys == "off"]
+        files |= {p: replace(files[p], may_cascade=_foreign_keys(files[p], "golang-migrate") != "off") for p in unsure}
     order = sorted(files, key=str) if as_text else sorted(files, key=lambda path: _position(files[path].name, layout))
     return MigrationSource("sql", tuple(files[path] for path in order), None, layout, tuple(warnings), tuple(refusals))
+
+
+def _is_misplaced(path: Path, files: dict[Path, MigrationFile]) -> bool:
+    """Return whether a file in a subfolder has a version that the migrations lack, so that they are incomplete."""
+    version = file_number(path.name) or file_number(path.parent.name)
+    return not files or not (is_set_aside(path) or version in {(), *(file_number(f.name) for f in files.values())})
 
 
 def _is_down_half(path: Path, numbered: list[Path]) -> bool:

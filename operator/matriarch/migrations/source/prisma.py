@@ -88,8 +88,8 @@ def refuse_prisma_8(directory: Path, *, whole_project: bool = True) -> None:
     """Raise Refused (PrismaUnsupported) if the folder, or the project around it, belongs to Prisma 8."""
     if evidence := next(_prisma_8_files(directory.absolute(), whole_project=whole_project), None):
         raise Refused(
-            f"{evidence} shows that this project uses Prisma 8, whose migrations are TypeScript. Matriarch supports "
-            "Prisma up to 7. Use Prisma's own commands, or `tool: command` in a Migration.",
+            f"{evidence} shows that this project uses Prisma 8, whose migrations are TypeScript. Run Prisma's own "
+            "command with --tool command, or `tool: command` in a Migration.",
             reason=MigrationReason.PRISMA_UNSUPPORTED,
         )
 
@@ -105,9 +105,10 @@ def _prisma_8_files(directory: Path, *, whole_project: bool) -> Iterator[Path]:
         return
     if not (directory / "app" / "migration.sql").exists():
         yield from directory.glob("app/*/migration.ts")
-    if (prisma_major(package) or 0) >= 8:
-        yield package / "package.json"
-    if not any(directory.glob("*/migration.sql")):  # Prisma 7 allows any name for a part of its schema.
+    # Prisma 7 can be installed beside 8, and allows any name for a part of its schema.
+    if not any(directory.glob("*/migration.sql")):
+        if (prisma_major(package) or 0) >= 8:
+            yield package / "package.json"
         folders = (directory, parent, package / "prisma", package / "src" / "prisma")
         yield from (folder / "contract.prisma" for folder in folders if (folder / "contract.prisma").exists())
         yield from (folder / "contract.json" for folder in folders[2:] if (folder / "contract.json").exists())

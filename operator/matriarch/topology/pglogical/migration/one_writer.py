@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import astuple, dataclass, field
 
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.migrations.allowances import ALLOW_ALL
 from matriarch.migrations.drivers.base import StepError, Table
 from matriarch.migrations.drivers.postgresql import PostgresDatabase
 from matriarch.migrations.reasons import MigrationReason
@@ -102,7 +103,7 @@ class WriterDatabase(PostgresDatabase):
         """Commit a step that only other writers have committed. Raises Refused or Unavailable."""
         try:
             await self.run_locally(
-                Step(tuple(split_statements(saved.script, "postgresql")), may_destroy=True), saved.seeds
+                Step(tuple(split_statements(saved.script, "postgresql")), allowance=ALLOW_ALL), saved.seeds
             )
             await self.session.execute("SELECT matriarch.adopt_values($1)", saved.values)
             for table, expected in saved.digests.items():
