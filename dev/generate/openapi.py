@@ -38,6 +38,10 @@ _POST_ERRORS = {
     422: "Kubernetes rejected the resource, or another request used the Idempotency-Key.",
 }
 _IDEMPOTENCY_KEY = Field("A retry with the same key creates nothing new.")
+_PREFER = Field(
+    "`wait=SECONDS` ends the body when the operation ends, or after that time. `respond-async` ends it at once, "
+    "which is the default except for a restore by `matriarch serve`."
+)
 
 
 def schema_of(kind: Any) -> Schema:
@@ -108,7 +112,7 @@ def _response(description: str, *kinds: type) -> Schema:
 def _operation(route: Route) -> Schema:
     parameters = _parameters(route.path_parameters, "path") + _parameters(route.query, "query")
     if (route.method, route.path) == ("POST", BACKUPS):
-        parameters += _parameters({"Idempotency-Key": _IDEMPOTENCY_KEY}, "header")
+        parameters += _parameters({"Idempotency-Key": _IDEMPOTENCY_KEY, "Prefer": _PREFER}, "header")
     operation: Schema = {"operationId": route.handler, "summary": route.summary, "parameters": parameters}
     if route.bodies:
         bodies = [_body(action, fields) for action, fields in route.bodies.items()]

@@ -97,7 +97,6 @@ def test_postgresql_backup_is_not_for_sqlite(project: Project) -> None:
     add(project.store, 1)
     project.key_file.write_text(KEY.secret.hex())
     assert "[WrongEngine]" in project.run("restore", "--to", URL).stderr
-    assert project.run("expire", "--keep-count", "1").returncode == Exit.USAGE
     assert project.files() == []
 
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from matriarch.backup.sqlite import backup
 from matriarch.cli.main import app
 from matriarch.cli.serve.backend import LocalBackend
-from matriarch.cli.serve.settings import BackupPolicy, Settings, prepare_store
+from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.common.errors import Corrupt
 from matriarch.insights.sqlite.inspections import inspect
@@ -108,7 +108,7 @@ def test_the_commands_and_serve_agree(project, damage):
     for command, options in commands.items():
         done = CliRunner().invoke(app, [command, *options, "--url", url], catch_exceptions=False)
         assert done.exit_code == (1 if damage else 0), (command, done.output)
-    settings = Settings(url, prepare_store(store, None), BackupPolicy(cron=None))
+    settings = Settings(url, (), BackupPolicy(cron=None))
     backend = LocalBackend(settings, SqliteDatabase(path), SqliteSource(path))
     assert asyncio.run(backend.inspect(Selection(), "integrity")).healthy == (damage is None)
 

@@ -72,7 +72,7 @@ def test_a_lost_table_and_a_lost_file_are_restored(tmp_path: Path, database: Pat
         wait("the loss", lambda: server.call("GET", "/api/database/health")[0] == 503 or None, timeout=30)
         server.finish(CREATE, "Failed")
         assert server.call("GET", f"{BACKUPS}?action=health")[1]["conditions"][0]["reason"] == "LastBackupFailed"
-        server.finish(RESTORE)
+        assert server.call("POST", BACKUPS, RESTORE)[0] == 202  # as a recovery script does, without polling
         assert query(database, "SELECT count(*) FROM note") == [2]
 
 

@@ -18,6 +18,7 @@ from matriarch.cli.commands import (
     dashboard,
     demo,
     import_settings,
+    init,
     maintain,
     move,
     recover,
@@ -37,11 +38,12 @@ from matriarch.cli.tree import App
 app = App(
     """Back up, restore and migrate PostgreSQL and SQLite databases, and operate their clusters on Kubernetes.
 
-    A command works on the cluster NAME in Kubernetes, or without Kubernetes on --url and --store.
+    A command works on the project in this folder, on the cluster NAME in Kubernetes, or on --url and --store.
 
     \b
     Where to start:
       New to Matriarch?          matriarch demo
+      Protect your project       matriarch init
       Is a cluster healthy?      matriarch status NAME
       Is something wrong?        matriarch doctor NAME
       Is it slow?                matriarch insights NAME
@@ -73,6 +75,7 @@ def _options(
 
 
 app.add_section("Get started", {
+    "init": init.init,
     "demo": demo.demo,
     "dashboard": dashboard.dashboard,
     "serve": serve.serve,

@@ -33,11 +33,12 @@ _MALFORMED = (HttpProcessingError, web.RequestPayloadError)
 _protocol_log.addFilter(lambda record: not (record.exc_info and isinstance(record.exc_info[1], _MALFORMED)))
 
 
-def application(backend_for: BackendFactory, *guards: Middleware) -> web.Application:
+def application(backend_for: BackendFactory, *guards: Middleware, waits_for_restores: bool = False) -> web.Application:
     """Build the application. `guards` see every request first, and raise MatriarchError to reject it."""
     app = web.Application(
         client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards], handler_args={"logger": _protocol_log}
     )
+    app[handlers.WAITS_FOR_RESTORES] = waits_for_restores
     app.router.add_get(LIVENESS, _alive)
     dashboard.add_routes(app)
     limiter = Limiter()

@@ -9,10 +9,12 @@ from typing import Any
 from aiohttp import web
 
 from matriarch.common.documents import to_document
-from matriarch.web import health, requests
+from matriarch.web import health, requests, waiting
 from matriarch.web.backend import Backend, NodeAction, Selection
 from matriarch.web.errors import json_response
 from matriarch.web.routes import Route
+
+WAITS_FOR_RESTORES = web.AppKey("waits_for_restores", bool)
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +24,8 @@ class Call:
     parameters: Mapping[str, Any]
     body: bytes
     idempotency_key: str | None
+    wait: float | None  # seconds, from the Prefer header
+    waits_for_restores: bool  # the server's default
 
     @property
     def selection(self) -> Selection:
@@ -36,7 +40,8 @@ async def read_call(route: Route, request: web.Request) -> Call:
     body = await request.read() if route.bodies else b""
     query = requests.parse_query(request.query, route.query)
     path = requests.parse_query(request.match_info, route.path_parameters)
-    return Call(query | path, body, request.headers.get("Idempotency-Key"))
+    wait = waiting.preferred_wait(",".join(request.headers.getall("Prefer", ())))
+    return Call(query | path, body, request.headers.get("Idempotency-Key"), wait, request.app[WAITS_FOR_RESTORES])
 
 
 def _selection(fields: Mapping[str, Any]) -> Selection:
@@ -53,7 +58,13 @@ def _health_response(body: Mapping[str, Any]) -> web.Response:
 
 async def start_backup_or_restore(backend: Backend, call: Call) -> web.Response:
     request = requests.parse_request(call.body, call.parameters, call.idempotency_key)
-    return _accepted(await backend.submit(_selection(request.given), request))
+    started, is_restore = await backend.submit(_selection(request.given), request), request.kind == "Restore"
+    response, default = _accepted(started), waiting.MAX_WAIT if is_restore and call.waits_for_restores else 0
+    if seconds := default if call.wait is None else call.wait:
+        read = backend.restore if is_restore else backend.backup
+        response.body = waiting.final_state(started, lambda: read(started["namespace"], started["name"]), seconds)
+        response.headers["X-Accel-Buffering"] = "no"  # nginx would hold back the white space
+    return response
 
 
 async def get_backups(backend: Backend, call: Call) -> web.Response:

@@ -109,7 +109,7 @@ def fill(store, root: Path, case):
 
 
 async def serve(root):
-    settings = Settings("", StoreSpec(local=LocalStore(path=str(root))), BackupPolicy(cron=None, keys=(KEY,)))
+    settings = Settings("", (StoreSpec(local=LocalStore(path=str(root))),), BackupPolicy(cron=None, keys=(KEY,)))
     backend, only = LocalBackend(settings, SqliteDatabase(root.with_name("orders.db")), Mock()), Selection()
     return await backend.backup_health(only), await backend.backups(only, 10), await backend.overview(only)
 

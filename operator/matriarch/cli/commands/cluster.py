@@ -6,21 +6,33 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Namespace, Yes, wants_json
+from matriarch.cli.commands.target import OR_INIT, database_url
+from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Name, Namespace, Yes, wants_json
+from matriarch.cli.settings.project import Project
+from matriarch.cli.terminal import usage
 
 PromotionTimeout = Annotated[float, typer.Option("--timeout", min=1, help="Maximum time to wait, in seconds.")]
 
 
 def status(
-    name: ClusterName,
+    name: Name = None,
     namespace: Namespace = None,
     output: Json = "text",
     watch: Annotated[bool, typer.Option("--watch", "-w", help="Keep showing changes until Ctrl-C.")] = False,
 ) -> None:
-    """Show cluster health, the primary and the last backup.
+    """Show the health and the last backup of your project's database, or of the cluster NAME.
 
-    Exits with 1 if the cluster is not ready or its backups are unhealthy.
+    Exits with 1 if the database is not ready or its backups are unhealthy.
     """
+    if name is None:
+        if watch:
+            usage("--watch requires NAME, a cluster in Kubernetes.")
+        if not (database_url(None, None, namespace) or Project.find().lookup("DATABASE_URL", "DATABASE_URL_FILE")):
+            usage(f"Specify the NAME of a cluster, or set DATABASE_URL. {OR_INIT}")
+        from matriarch.cli.project.status import show_status as show_project
+
+        show_project(as_json=wants_json(output))
+        return
     from matriarch.cli.kubernetes import cluster, status_watch
 
     show_status = status_watch.watch if watch else cluster.status

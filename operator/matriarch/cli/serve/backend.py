@@ -12,12 +12,14 @@ from typing import TypeVar, get_args
 
 from matriarch import __version__
 from matriarch.cli.serve import responses
-from matriarch.cli.serve.backups import SCHEDULE, Backups, StoreContents
+from matriarch.cli.serve.backups import SCHEDULE, Backups
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
+from matriarch.cli.serve.store_reader import StoreContents, StoreReader
+from matriarch.cli.settings.stores import NO_STORE
 from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.insights.source import Source
@@ -37,12 +39,12 @@ STATE_MAX_AGE = 1.0  # seconds
 ANALYSIS_MAX_AGE = 5.0  # seconds
 FORECAST_MAX_AGE = 300.0  # seconds
 READ_TIMEOUT = 60.0  # seconds; a shared read may outlast the request that started it
-STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
 
 
 class LocalBackend:
     def __init__(self, settings: Settings, database: Database, source: Source) -> None:
         self.name = re.sub(r"[^a-z0-9]+", "-", database.name.lower())[:40].strip("-") or "database"
+        self.address = database.address
         self.repository = Backups(settings, database)
         self._settings = settings
         self._database = database
@@ -74,7 +76,7 @@ class LocalBackend:
             "view": True,
             "queryText": True,
             "events": True,
-            "backup": not self._settings.backups.lacks_key,
+            "backup": bool(self._settings.stores) and not self._settings.backups.lacks_key,
             "restore": self._settings.allow_restore,
             "promote": False,
             "sync": False,
@@ -83,7 +85,7 @@ class LocalBackend:
 
     async def overview(self, selection: Selection) -> models.Overview:
         self._check(selection)
-        backups = self._health(await self._recent_contents())
+        backups = await self._health(StoreReader.recent_contents)
         try:
             return overview(self.name, self._database, await self._probe.get(), backups)
         except MatriarchError as error:
@@ -101,10 +103,13 @@ class LocalBackend:
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
         self._check(selection)
-        inspected = (await self._contents()).backups
+        inspected = await self.repository.stored()
         restores = self._operations.of_kind("Restore")
         verified = {each.manifest.body.id for each in restores if each.manifest and each.state == "Complete"}
-        stored = [responses.stored_backup(self.name, each, verified=each.id in verified) for each in inspected]
+        stored: list[models.Backup] = [
+            {**responses.stored_backup(self.name, each, verified=each.id in verified), "store": store.address}
+            for store, each in inspected
+        ]
         unstored = [
             responses.backup(self.name, each) for each in self._operations.of_kind("Backup") if not each.manifest
         ]
@@ -113,11 +118,13 @@ class LocalBackend:
 
     async def backup_health(self, selection: Selection) -> models.Health:
         self._check(selection)
-        return self._health(await self.repository.contents.get())
+        return await self._health(lambda store: store.contents.get())
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._check(selection)
-        policy, times = self._settings.backups, sorted(map(responses.finished, (await self._contents()).good))
+        stores = {store for store, _ in await self.repository.stored()}
+        good = [manifest for store in stores for manifest in (await store.contents.get()).good]
+        policy, times = self._settings.backups, sorted(map(responses.finished, good))
         schedules: list[models.Schedule] = []
         if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
             schedules.append({
@@ -138,10 +145,11 @@ class LocalBackend:
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         self._check(Selection(namespace))
         if (operation := self._operations.find("Backup", name)) is not None:
-            contents = await self._recent_contents() if operation.completed else StoreContents()
-            problems = (b.problem for b in contents.backups if b.defects and responses.backup_name(b.manifest) == name)
+            stores = self.repository.stores if operation.completed else []
+            known = [backup for store in stores for backup in (await store.recent_contents()).backups]
+            problems = (b.problem for b in known if b.defects and responses.backup_name(b.manifest) == name)
             return {**responses.backup(self.name, operation), "defect": next(problems, None)}
-        for stored in (await self._contents()).backups:
+        for _, stored in await self.repository.stored():
             if responses.backup_name(stored.manifest) == name:
                 return responses.stored_backup(self.name, stored)
         raise Refused(f"There is no backup {name[:80]}.", reason="NotFound")
@@ -162,9 +170,9 @@ class LocalBackend:
             return responses.backup(self.name, started)
         if not self._settings.allow_restore:
             raise Refused("Restores are off: restart `matriarch serve` with --allow-restore.", reason="RestoreDisabled")
-        self.repository.contents.invalidate()  # `latest` must include a backup that another process just took
-        contents = await self._contents()
-        started = self._earlier(request) or self.repository.start_restore(operation, request.given, contents)
+        self.repository.invalidate()  # `latest` must include a backup that another process just took
+        stored = await self.repository.stored()
+        started = self._earlier(request) or await self.repository.start_restore(operation, request.given, stored)
         return responses.restore(self.name, started)
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
@@ -236,18 +244,20 @@ class LocalBackend:
             raise Refused("This Idempotency-Key was used by a different request: use a new key.", reason="KeyReused")
         return operation
 
-    def _health(self, contents: StoreContents) -> models.Health:
-        attempts = self._operations.of_kind("Backup")
-        return responses.backup_health(self.name, contents, attempts, self._settings.backups, datetime.now(UTC))
-
-    async def _recent_contents(self) -> StoreContents:
-        return await self.repository.contents.latest(STORE_PATIENCE) or await self.repository.contents.get()
-
-    async def _contents(self) -> StoreContents:
-        contents = await self.repository.contents.get()
-        if not contents.readable:
-            raise Unavailable(str(contents.problem), reason="StoreUnavailable")
-        return contents
+    async def _health(self, read: Callable[[StoreReader], Awaitable[StoreContents]]) -> models.Health:
+        """Return the health of the first store that has a problem, or else of the first store."""
+        stores, policy, found = self.repository.stores, self._settings.backups, []
+        if not stores:
+            health = responses.backup_health(self.name, StoreContents(problem=NO_STORE), (), policy, datetime.now(UTC))
+            health["conditions"][0]["reason"] = "NoStore"
+            return health
+        for store, contents in zip(stores, await asyncio.gather(*map(read, stores)), strict=True):
+            attempts = [each for each in self._operations.of_kind("Backup") if store.address in each.pending_stores]
+            health = responses.backup_health(self.name, contents, attempts, policy, datetime.now(UTC))
+            if not health["healthy"]:
+                health["message"] = self.repository.labelled(store, health["message"])
+            found.append(health)
+        return min(found, key=lambda health: health["healthy"])
 
     async def _read_migrations(self) -> list[models.Migration]:
         if (directory := self._settings.migrations) is None:

@@ -1,75 +1,76 @@
-"""Read the store, and start the backups, restores and retention of `matriarch serve`."""
+"""Start the backups, restores and retention of `matriarch serve`."""
 
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Mapping
-from dataclasses import dataclass
+import heapq
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
-from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.serve.database import Database, refuse_options
+from matriarch.cli.serve.notification import notify
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.serve.store_reader import StoreReader
+from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.transfer import Transfer
-from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.progress import size
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
-from matriarch.repository import catalog, expire, names
-from matriarch.repository.inventory import StoredBackup, inspect_backups
-from matriarch.repository.manifest import Manifest
+from matriarch.repository import expire, names
+from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.factory import open_store
 
 SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
-STORE_OUTAGE = 3.0  # seconds for which a request retries an unavailable store
-STORE_MAX_AGE = 2.0  # seconds
-INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
-
-
-@dataclass(frozen=True, slots=True)
-class StoreContents:
-    backups: tuple[StoredBackup, ...] = ()
-    """Newest first."""
-    problem: str | None = None
-    readable: bool = True
-    has_key: bool = False
-    """Whether `serve` can decrypt. If so, a backup under another key does not count."""
-
-    @property
-    def manifests(self) -> list[Manifest]:
-        return [backup.manifest for backup in self.backups]
-
-    @property
-    def good(self) -> list[Manifest]:
-        return [backup.manifest for backup in self.backups if backup.is_good and (backup.opens or not self.has_key)]
 
 
 class Backups:
     def __init__(self, settings: Settings, database: Database) -> None:
-        self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
-        self.operations = Operations(self.contents.invalidate)
+        self.operations = Operations(self._on_finished)
         self._settings = settings
         self._database = database
         self._stop = StopFlag()
-        self.store = open_store(settings.store, self._stop, outage=STORE_OUTAGE)
-        self._manifests: dict[str, Manifest] = {}
-        self._inspected: dict[str, StoredBackup] = {}
-        self._inspection_key: object = None
-        self._wal_gap = ""
+        self._notifications: set[asyncio.Task[None]] = set()
+        self.stores = [StoreReader(spec, settings.backups, self._stop) for spec in settings.stores]
 
     async def close(self) -> None:
         self._stop.set()
         await self.operations.cancel()
+        await asyncio.gather(*self._notifications)
 
-    def start_backup(self, operation: Operation, options: Mapping[str, Any], *, scheduled: bool = False) -> Operation:
-        """Raises Refused if the options do not apply, there is no key, or another operation is running."""
+    def invalidate(self) -> None:
+        for store in self.stores:
+            store.contents.invalidate()
+
+    async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
+        """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
+        contents = await asyncio.gather(*(store.contents.get() for store in self.stores))
+        if contents and not any(each.readable for each in contents):
+            raise Unavailable(str(contents[0].problem), reason="StoreUnavailable")
+        lists = [[(store, b) for b in each.backups] for store, each in zip(self.stores, contents, strict=True)]
+        # A merge keeps each store's own order, which does not depend on a clock.
+        return list(heapq.merge(*lists, key=lambda pair: pair[1].manifest.body.finished, reverse=True))
+
+    def _on_finished(self, operation: Operation) -> None:
+        self.invalidate()
+        if operation.kind == "Backup" and (url := self._settings.notify_url):
+            task = asyncio.create_task(notify(url, self._database.address, operation, self.operations))
+            self._notifications.add(task)
+            task.add_done_callback(self._notifications.discard)
+
+    def start_backup(self, operation: Operation, options: Mapping[str, Any], only: Sequence[str] = ()) -> Operation:
+        """Back up to every store, or to those whose address is in `only`.
+
+        Raises Refused if the options do not apply, there is no store or no key, or another operation is running.
+        """
+        if not self.stores:
+            raise Refused(NO_STORE, reason="NoStore")
         policy = self._settings.backups
         if options.get("method") == "physical":
             message = "`matriarch serve` takes logical backups. Use `matriarch backup --method physical` instead."
@@ -77,32 +78,57 @@ class Backups:
         common = BackupTask(
             compression=policy.compress,
             encryption=policy.encrypt,
-            resource=operation.name,
-            schedule=SCHEDULE if scheduled else None,
+            schedule=SCHEDULE if operation.is_scheduled else None,
         )
         task = self._database.backup_task(common, options)
         if policy.lacks_key:
             raise Refused(NO_KEY, reason=Reason.KEY_MISSING)
+        chosen = [store for store in self.stores if not only or store.address in only]
+        operation.pending_stores = [store.address for store in chosen]
 
         async def work() -> str:
-            transfer = self._transfer(operation)
-            opened = await self._database.backup(task, transfer)
-            operation.manifest, body = opened.manifest, opened.body
-            if scheduled:
-                await self._apply_retention(transfer)
-            return " ".join([f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings])
+            messages = []
+            for number, store in enumerate(chosen, 1):
+                name = operation.name if number == 1 else f"{operation.name}-{number}"
+                try:
+                    message = await self._back_up(operation, store, replace(task, resource=name))
+                except MatriarchError as error:
+                    message = str(error)
+                messages.append(self.labelled(store, message))
+            if operation.pending_stores:
+                raise Unavailable(" ".join(messages))
+            return " ".join(messages)
 
         return self.operations.start(operation, work)
 
-    def start_restore(self, operation: Operation, options: Mapping[str, Any], contents: StoreContents) -> Operation:
-        """Raises Refused if the options do not apply, the backup is unknown, or another operation is running."""
+    def labelled(self, store: StoreReader, message: str) -> str:
+        return f"{store.address}: {message}" if len(self.stores) > 1 else message
+
+    async def _back_up(self, operation: Operation, store: StoreReader, task: BackupTask) -> str:
+        # A backup waits minutes for an unavailable store, which would delay the others.
+        if len(self.stores) > 1 and not (contents := await store.contents.get()).readable:
+            raise Unavailable(str(contents.problem))
+        operation.tracker, operation.stop = ProgressTracker(), StopFlag()  # A failed backup may have set the flag.
+        transfer = self._transfer(operation, store)
+        opened = await self._database.backup(task, transfer)
+        operation.manifest, body = operation.manifest or opened.manifest, opened.body
+        operation.pending_stores.remove(store.address)
+        if operation.is_scheduled:
+            await self._apply_retention(transfer)
+        return " ".join([f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings])
+
+    async def start_restore(
+        self, operation: Operation, options: Mapping[str, Any], stored: Sequence[tuple[StoreReader, StoredBackup]]
+    ) -> Operation:
+        """Raises Refused if the options do not apply, the backup is unknown, or a requested operation is running."""
         refuse_options(options, ("backupId", "target"))
         target = operation.target = options.get("target")
         if target is not None:
             self._database.check_copy(target)
-        candidates = [names.BackupCandidate(each.name, each.body.resource) for each in contents.manifests]
-        chosen = names.find(options["backupId"], candidates)
-        manifest = operation.manifest = next(each for each in contents.manifests if each.name == chosen)
+        by_name = {backup.manifest.name: (store, backup.manifest) for store, backup in stored}
+        candidates = [names.BackupCandidate(name, manifest.body.resource) for name, (_, manifest) in by_name.items()]
+        store, manifest = by_name[names.find(options["backupId"], candidates)]
+        operation.manifest = manifest
         task = RestoreTask(
             backup=manifest.body.name,
             mode="in-place" if target is None else "new",
@@ -113,16 +139,18 @@ class Backups:
         )
 
         async def work() -> str:
-            done = await self._database.restore(task, target, self._transfer(operation))
+            done = await self._database.restore(task, target, self._transfer(operation, store))
             restored = f"Restored {done.backup_name} to {', '.join(done.databases)}."
             kept = [f"The replaced database is kept as {name}." for name in done.kept]
             kept += [f"The replaced rows are kept in the schema {name}." for name in done.kept_schemas]
             return " ".join([restored, *kept, *operation.tracker.warnings])
 
+        if target is None and (running := self.operations.running) is not None and running.is_scheduled:
+            await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
         return self.operations.start(operation, work)
 
-    def _transfer(self, operation: Operation) -> Transfer:
-        store = open_store(self._settings.store, operation.stop)
+    def _transfer(self, operation: Operation, reader: StoreReader) -> Transfer:
+        store = open_store(reader.spec, operation.stop)
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
     async def _apply_retention(self, transfer: Transfer) -> None:
@@ -143,41 +171,3 @@ class Backups:
             self.operations.record(subject, "RetentionOnHold", done.frozen, warning=True)
         elif done.deleted:
             self.operations.record(subject, "BackupsExpired", f"Deleted {len(done.deleted)} expired backups.")
-
-    def _read_store(self) -> StoreContents:
-        """List the store. A manifest never changes, so only new ones are downloaded."""
-        known, listed = self._manifests, set[str]()
-
-        def is_new(backup_id: str) -> bool:
-            listed.add(backup_id)
-            return backup_id not in known
-
-        try:
-            self.store.check()
-            new = catalog.read_catalog(self.store, is_new)
-            found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
-            manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
-            self._manifests = {each.body.id: each for each in manifests}
-            backups = self._inspect(catalog.Catalog(manifests, new.broken))
-        except MatriarchError as error:
-            return StoreContents(problem=str(error), readable=False)
-        problems = [*(b.problem for b in backups[:1]), *(str(b.error) for b in new.broken), self._wal_gap]
-        has_key = self._settings.backups.encrypt and any(key.opens for key in self._settings.backups.keys)
-        return StoreContents(backups, next(filter(None, problems), None), has_key=has_key)
-
-    def _inspect(self, known: catalog.Catalog) -> tuple[StoredBackup, ...]:
-        """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""
-        keys = self._settings.backups.keys
-        key = (time.monotonic() // INSPECTION_MAX_AGE, list(self.store.list(catalog.CHECKS)))
-        earlier = self._inspected if key == self._inspection_key else {}
-        found, ids = dict(earlier), [manifest.body.id for manifest in known.manifests]
-        for backup in inspect_backups(self.store, known, keys):
-            found[backup.id] = backup
-            if backup.is_good and found.keys() >= set(ids):
-                break
-        backups = tuple(found[backup_id] for backup_id in ids)
-        if found != earlier:
-            archive = restorable(self.store, keys, backups=backups)
-            self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
-        self._inspected, self._inspection_key = found, key
-        return backups

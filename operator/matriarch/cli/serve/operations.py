@@ -29,16 +29,19 @@ class Operation:
     digest: str = ""  # of the request, to recognize a repeat
     target: str | None = None  # the name of a restored copy
     manifest: Manifest | None = None  # the backup that was made, or that is being restored
+    is_scheduled: bool = False
+    pending_stores: list[str] = field(default_factory=list)  # addresses of the stores that still lack this backup
     state: str = "Running"
     message: str = ""
     started: datetime = field(default_factory=lambda: datetime.now(UTC))
     completed: datetime | None = None
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
 
 
 class Operations:
-    def __init__(self, on_finished: Callable[[], None]) -> None:
+    def __init__(self, on_finished: Callable[[Operation], None]) -> None:
         self.recent: deque[Operation] = deque(maxlen=REMEMBERED)
         """Newest first, like `events`."""
         self.events: deque[models.Event] = deque(maxlen=REMEMBERED)
@@ -70,6 +73,9 @@ class Operations:
             operation.stop.set()
             self._task.cancel()
             await asyncio.wait([self._task])
+            if operation.completed is None:
+                operation.message, operation.state = "Cancelled for a restore, or because the server stops.", "Failed"
+                self._finish(operation)
 
     def record(self, subject: str, reason: str, message: str, *, warning: bool = False) -> None:
         """Add an event, and print it."""
@@ -87,7 +93,11 @@ class Operations:
         except Exception:  # a bug must not block all later operations
             log.exception("%s %s failed", operation.kind, operation.name)
             operation.message, operation.state = "Internal error: see the server's output for details.", "Failed"
+        self._finish(operation)
+
+    def _finish(self, operation: Operation) -> None:
         operation.completed = datetime.now(UTC)
-        self._on_finished()
+        operation.ended.set()
+        self._on_finished(operation)
         subject, reason = f"{operation.kind}/{operation.name}", operation.kind + operation.state
         self.record(subject, reason, operation.message, warning=operation.state == "Failed")

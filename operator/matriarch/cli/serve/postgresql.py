@@ -40,11 +40,11 @@ _REPLICAS = """
 class PostgresDatabase:
     engine: models.Engine = "postgresql"
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, databases: tuple[str, ...] = ()) -> None:
         self.name = server.database or "postgres"
         self.address = f"{server.address}/{self.name}"
         self._server = server
-        self._databases = selected_databases(server)
+        self._databases = databases or selected_databases(server)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()

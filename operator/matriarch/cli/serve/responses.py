@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from urllib.parse import quote
 
-from matriarch.cli.serve.backups import SCHEDULE, StoreContents
+from matriarch.cli.serve.backups import SCHEDULE
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
+from matriarch.cli.serve.store_reader import StoreContents
 from matriarch.migrations.plan import Plan
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from datetime import UTC, datetime
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from matriarch.cli import terminal
 from matriarch.cli.serve.backend import LocalBackend
-from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.loopback import only_local_callers, serving
-from matriarch.cli.serve.operations import Operation
-from matriarch.cli.serve.responses import is_overdue
-from matriarch.cli.serve.settings import NO_KEY, BackupPolicy, Settings
+from matriarch.cli.serve.schedule import run_schedule
+from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.settings.stores import NO_STORE
+from matriarch.cli.standalone.context import create_directory
 from matriarch.cli.standalone.insights import history_path, open_source
 from matriarch.cli.terminal import note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -22,7 +23,6 @@ from matriarch.insights.source import Source
 from matriarch.web.api import application
 
 SAMPLE_SECONDS = 10.0
-POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
 
 log = logging.getLogger(__name__)
 
@@ -33,20 +33,33 @@ def run(settings: Settings, port: int) -> None:
 
 
 async def _serve(settings: Settings, port: int) -> None:
-    database = _open_database(settings.url)
-    source = open_source(settings.url, history_path(settings.url))
+    for spec in settings.stores:
+        create_directory(spec)
+    async with local_backend(settings) as backend:
+        app = application(lambda _: backend, only_local_callers, waits_for_restores=True)
+        async with serving(app, port) as bound:
+            _announce(settings, backend, bound)
+            await run_schedule(backend.repository, settings.backups, backend.name)
+            await asyncio.Event().wait()
+
+
+@asynccontextmanager
+async def local_backend(settings: Settings, *, samples: bool = True) -> AsyncIterator[LocalBackend]:
+    database = _open_database(settings.url, settings.databases)
+    source = open_source(settings.url, history_path(settings.url) if samples else None)
     backend = LocalBackend(settings, database, source)
+    for message in settings.unused:
+        backend.repository.operations.record(f"Database/{backend.name}", "SettingNotUsed", message, warning=True)
+    sampling = asyncio.create_task(_sample_forever(backend, source)) if samples else None
     try:
-        async with serving(application(lambda _: backend, only_local_callers), port) as bound:
-            _announce(settings, database, backend.repository.store.address, bound)
-            await asyncio.gather(
-                _sample_forever(backend, source), run_schedule(backend.repository, settings.backups, backend.name)
-            )
+        yield backend
     finally:
+        if sampling is not None:
+            sampling.cancel()
         await backend.repository.close()
 
 
-def _open_database(url: str) -> Database:
+def _open_database(url: str, databases: tuple[str, ...]) -> Database:
     """Load only the engine that the URL needs. The database may be missing, since a restore can bring it back."""
     if is_sqlite_url(url):
         from matriarch.cli.serve.sqlite import SqliteDatabase
@@ -55,16 +68,18 @@ def _open_database(url: str) -> Database:
     from matriarch.cli.serve.postgresql import PostgresDatabase
     from matriarch.sql.server import Server
 
-    return PostgresDatabase(Server.from_url(url))
+    return PostgresDatabase(Server.from_url(url), databases)
 
 
-def _announce(settings: Settings, database: Database, store: str, port: int) -> None:
-    policy = settings.backups
-    if policy.lacks_key:
+def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
+    policy, store = settings.backups, " and ".join(each.address for each in backend.repository.stores)
+    if not store:
+        note(f"warning: no backup can be taken. {NO_STORE}")
+    elif policy.lacks_key:
         note(f"warning: no backup can be taken. {NO_KEY}")
     elif policy.cron is not None:
         note(printable(f"backing up to {store} at {policy.cron} (UTC), for {policy.retention_days} days"))
-    note(printable(f"serving {database.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
+    note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
 
 
 async def _sample_forever(backend: LocalBackend, source: Source) -> None:
@@ -84,20 +99,3 @@ async def _sample_forever(backend: LocalBackend, source: Source) -> None:
         except Exception:  # a bug in the statistics must not stop the backups
             log.exception("sampling the database's statistics failed")
         await asyncio.sleep(SAMPLE_SECONDS)
-
-
-async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
-    """Take the backups of BACKUP_SCHEDULE until cancelled.
-
-    An empty store gets a backup at once, and so does one that has missed any runs.
-    """
-    if policy.cron is None or policy.lacks_key:
-        return
-    now = datetime.now(UTC)
-    due = now if is_overdue(await backups.contents.get(), policy, now) else policy.next_run(now)
-    while due is not None:
-        now = datetime.now(UTC)
-        if now >= due and backups.operations.running is None:
-            backups.start_backup(Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}"), {}, scheduled=True)
-            due = policy.next_run(now)
-        await asyncio.sleep(POLL_SECONDS)

@@ -1,22 +1,24 @@
-"""The settings of `matriarch serve`, from its options and the BACKUP_* variables."""
+"""The settings of `matriarch serve`, and of `status` and `dashboard` in a project."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from cronsim import CronSim, CronSimError
 
-from matriarch.cli.settings import variables
-from matriarch.cli.settings.backup import parse_cron
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.settings import stores, variables
+from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, parse_cron, retention_days
 from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.store_url import parse_store
-from matriarch.cli.settings.stores import read_keys
-from matriarch.cli.standalone.context import create_directory
+from matriarch.cli.terminal import warn
+from matriarch.common.database_url import unwrap_url
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.source import Tool
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
@@ -25,7 +27,7 @@ NO_KEY = (
     "Backups are encrypted, and no key was given. Restart with --key-file, with BACKUP_ENCRYPTION_KEY set to a key or "
     "to passphrase:TEXT, or with --unencrypted."
 )
-_PRISMA_MIGRATIONS = Path("prisma/migrations")
+_POLICY_NAMES = ("BACKUP_SCHEDULE", "BACKUP_RETENTION_DAYS", "BACKUP_COMPRESSION", "BACKUP_ENCRYPTION")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,24 +53,67 @@ class BackupPolicy:
 @dataclass(frozen=True, slots=True)
 class Settings:
     url: str = field(repr=False)
-    store: StoreSpec
+    stores: tuple[StoreSpec, ...]
     backups: BackupPolicy
     migrations: Path | None = None
     tool: Tool = "prisma"
     allow_restore: bool = False
     allow_cancel: bool = False
+    databases: tuple[str, ...] = ()  # empty: those that the URL selects
+    notify_url: str | None = field(default=None, repr=False)
+    unused: tuple[str, ...] = ()  # one sentence for each setting that has no effect
 
 
-def backup_policy(environment: Mapping[str, str], key_files: list[Path], *, unencrypted: bool) -> BackupPolicy:
-    """Read the variables as `import-settings` does, with the same defaults. Raises Refused."""
+def read_settings(options: ServeOptions) -> Settings:
+    """Raises Refused for an invalid setting."""
+    everything = Project.find()
+    database = everything.require_database(options.url)
+    project = everything.beside_flags() if options.store and not database.file else everything
+    specs, overridden = _stores(project, options)
+    overridden += [name for name in everything.names("BACKUP_") if not project.lookup(name)]
+    encrypts = not options.unencrypted and stores.is_on(project, "BACKUP_ENCRYPTION")
+    keys = stores.read_keys(project, options.key_file or [], required=encrypts)
+    policy = backup_policy(project.values(_POLICY_NAMES), keys, unencrypted=options.unencrypted)
+    notify_url = options.notify_url or project.get("BACKUP_NOTIFY_URL")
+    if notify_url is not None and not re.fullmatch(r"https?://[^\s/]\S*", notify_url):
+        raise variables.bad_value("BACKUP_NOTIFY_URL and --notify-url must be an http:// or https:// URL.")
+    return Settings(
+        url=unwrap_url(database.url),
+        stores=specs,
+        backups=policy if specs else replace(policy, cron=None),
+        migrations=_migrations_directory(options.migrations, project),
+        tool=options.tool or project.tool or "prisma",
+        allow_restore=options.allow_restore,
+        allow_cancel=options.allow_cancel,
+        databases=tuple(database.names) if database.file or not (options.url or options.store) else (),
+        notify_url=notify_url,
+        unused=tuple(stores.unused_settings(everything, overridden)),
+    )
+
+
+def _stores(project: Project, options: ServeOptions) -> tuple[tuple[StoreSpec, ...], list[str]]:
+    """Return the stores, and the settings that --store replaces. A directory there replaces only the local store."""
+    if options.store is None:
+        return stores.choose_stores(project, None, options.endpoint) if project.has_store else (), []
+    (spec,) = stores.choose_stores(project, options.store, options.endpoint)
+    if spec.local is not None and not project.lookup("BACKUP_STORE"):
+        try:
+            return (spec, *stores.configured_buckets(project, options.endpoint)), project.names("BACKUP_LOCAL")
+        except Refused as error:  # The command line is complete without them.
+            warn(str(error))
+    return (spec,), stores.replaced_by(spec, project)
+
+
+def backup_policy(environment: Mapping[str, str], keys: tuple[Kek, ...], *, unencrypted: bool) -> BackupPolicy:
+    """Raises Refused."""
     given = variables.Settings(environment)
-    schedule = given.text("BACKUP_SCHEDULE", "0 2 * * *").strip("\"'")
+    schedule = given.text("BACKUP_SCHEDULE", DEFAULT_SCHEDULE).strip("\"'")
     policy = BackupPolicy(
         cron=None if schedule.lower() == "off" else parse_cron(schedule),
-        retention_days=given.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days"),
+        retention_days=retention_days(given),
         compress=given.is_on("BACKUP_COMPRESSION"),
         encrypt=given.is_on("BACKUP_ENCRYPTION") and not unencrypted,
-        keys=read_keys(Project.find().beside_flags(), key_files),
+        keys=keys,
     )
     try:
         policy.next_run(datetime.now(UTC))
@@ -77,16 +122,10 @@ def backup_policy(environment: Mapping[str, str], key_files: list[Path], *, unen
     return policy
 
 
-def prepare_store(text: str, endpoint: str | None) -> StoreSpec:
-    """Parse `--store`, and create it if it is a missing directory."""
-    spec = parse_store(text, endpoint)
-    create_directory(spec)
-    return spec
-
-
-def migrations_directory(given: Path | None) -> Path | None:
+def _migrations_directory(given: Path | None, project: Project) -> Path | None:
     if given is None:
-        return _PRISMA_MIGRATIONS if _PRISMA_MIGRATIONS.is_dir() else None
+        default = project.migrations or PRISMA_MIGRATIONS
+        return default if default.is_dir() else None
     if not given.is_dir():
         raise Refused(f"{given} is not a directory. Check --migrations.", reason=Reason.BAD_SPEC)
     return given

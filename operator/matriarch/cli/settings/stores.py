@@ -143,6 +143,13 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
     return tuple({key.id: key for key in keys}.values())
 
 
+def replaced_by(spec: StoreSpec, project: Project) -> list[str]:
+    """Return the settings of stores that have no effect if --store is `spec`."""
+    buckets = zip(BUCKET_PREFIXES, (spec.s3, spec.gcs, spec.azure), strict=True)
+    used = tuple(prefix for prefix, bucket in buckets if bucket and bucket.credentials)
+    return [name for name in project.names(STORE_PREFIXES) if not name.startswith(used)]
+
+
 def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[str]:
     """Describe the settings that have no effect. `overridden` are those that --store replaces."""
     given, found = project.names("BACKUP_"), []

@@ -113,6 +113,8 @@ class StoreAccess:
         access.spec, access.keys = spec, self.keys
         try:
             try:
+                if not self._options.needs_key:  # A backup waits minutes for its store, but a listing should not.
+                    open_store(spec, outage=STORE_OUTAGE).check()
                 work(access)
             except MatriarchError as error:
                 terminal.fail(error)
@@ -152,8 +154,7 @@ class StoreAccess:
         """Name what a new backup does not follow."""
         project, overridden = self._project, []
         if self._options.store is not None:
-            bucket = self.spec.s3 or self.spec.gcs or self.spec.azure
-            overridden = [] if bucket and bucket.credentials else project.names(stores.STORE_PREFIXES)
+            overridden = stores.replaced_by(self.spec, project)
             for name, is_on in (("BACKUP_ENCRYPTION", self.encrypts), ("BACKUP_COMPRESSION", self.compresses)):
                 if is_on and (found := project.lookup(name)) and not BOOLEANS.get(found.text.strip().lower()):
                     overridden.append(name)

@@ -18,8 +18,8 @@ from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, ch
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import check_replication
 from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.store_url import parse_store
-from matriarch.cli.settings.stores import read_keys
+from matriarch.cli.settings.stores import choose_stores, read_keys, unused_settings
+from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.cli.standalone.insights import open_source, postgresql_server
 from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
@@ -32,6 +32,7 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Tool, read_migrations
 from matriarch.repository import catalog, ownership
 from matriarch.repository.inventory import inspect_backups
+from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import clock_warnings
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
@@ -55,20 +56,27 @@ class Subject:
     endpoint: str | None
     migrations: Path | None
     tool: Tool
+    uses_configured_stores: bool = False
 
 
 async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[Check]]:
-    needs_store = subject.store is not None and not {"backups", "migrations"}.isdisjoint(areas)
-    store = await asyncio.to_thread(_read_store, subject) if needs_store else None
-    return {area: await _check_area(subject, area, store, named=len(areas) == 1) for area in areas}
+    stores = []
+    if (subject.store or subject.uses_configured_stores) and not {"backups", "migrations"}.isdisjoint(areas):
+        project = Project.find() if subject.uses_configured_stores else Project.find().beside_flags()
+        specs = choose_stores(project, subject.store, subject.endpoint)
+        stores = [await asyncio.to_thread(_read_store, spec, project) for spec in specs]
+    return {area: await _check_area(subject, area, stores, named=len(areas) == 1) for area in areas}
 
 
-async def _check_area(subject: Subject, area: Area, store: BackupFacts | None, *, named: bool) -> list[Check]:
-    url = subject.url
+async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts], *, named: bool) -> list[Check]:
+    url, store = subject.url, next(iter(stores), None)
     if area == "backups":
         if store is None:
             return [Check("store", "skip", "No store was given.", "Add --store.")]
-        return check_backups(replace(store, problems=store.problems + (await _access_problems(url) if url else ())))
+        first = replace(store, problems=store.problems + (await _access_problems(url) if url else ()))
+        unused = unused_settings(Project.find()) if subject.uses_configured_stores else []
+        checks = [check for facts in (first, *stores[1:]) for check in check_backups(facts)]
+        return checks + [Check("settings", "warn", each, "Correct or remove it.") for each in unused]
     if url is None:
         return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
     if area == "performance":
@@ -132,18 +140,17 @@ def _history(plan: Plan) -> MigrationHistory:
     )
 
 
-def _read_store(subject: Subject) -> BackupFacts:
+def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
     """Find the newest good backup, and what cannot be restored. This needs no key."""
-    spec = parse_store(subject.store or "", subject.endpoint)
     try:
-        store = open_store(spec)
+        store = open_store(spec, outage=STORE_OUTAGE if project.is_initialized else None)
         store.check()
         known = catalog.read_catalog(store)
         if not known.manifests and not known.broken and (folders := ownership.folders(store)):
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
-        keys = tuple(key for key in read_keys(Project.find().beside_flags(), []) if key.opens)
+        keys = tuple(key for key in read_keys(project, []) if key.opens)
         found = restorable(store, (), backups=tuple(inspect_backups(store, known, keys)))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
@@ -153,7 +160,7 @@ def _read_store(subject: Subject) -> BackupFacts:
         instead = f" The newest good backup is {good.name}." if good is not None else ""
         problems.append(Problem("LastBackupUnrestorable", found.backups[0].problem + instead))
     if keys and good is not None and good.encryption and not any(b.opens for b in found.backups if b.id == good.id):
-        problems.append(Problem(Reason.WRONG_KEY, f"BACKUP_ENCRYPTION_KEY does not open {good.name}."))
+        problems.append(Problem(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
     if known.broken and all(m.body.sequence < known.newest_sequence for m in known.manifests):
         problems.append(Problem("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
     if found.open_gap is not None:

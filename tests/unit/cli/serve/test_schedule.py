@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.cli.serve import server
-from matriarch.cli.serve.backups import StoreContents
+from matriarch.cli.serve import schedule
 from matriarch.cli.serve.settings import backup_policy
+from matriarch.cli.serve.store_reader import StoreContents
 from matriarch.common.cache import Cached
 
 START = datetime(2026, 3, 1, 1, 59, tzinfo=UTC)
@@ -25,27 +25,44 @@ START = datetime(2026, 3, 1, 1, 59, tzinfo=UTC)
     ],
 )
 def test_the_variables(variables: dict[str, str], expected: Any) -> None:
-    policy = backup_policy(variables, [], unencrypted=True)
+    policy = backup_policy(variables, (), unencrypted=True)
     assert (policy.cron, policy.retention_days) == expected
 
 
-async def test_a_run_starts_when_it_is_due_and_no_other_operation_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def runs(monkeypatch, steps, contents, failing=()):
+    """Return the second and the stores of each backup. A step is a second, and the operation that is running then."""
     now, started = START, []
 
-    async def read_store() -> StoreContents:
-        return StoreContents()
+    async def read_store():
+        return contents
 
-    backups: Any = SimpleNamespace(
-        contents=Cached(read_store, 1.0),
+    def start_backup(operation, _options, only):
+        started.append(((now - START).total_seconds(), *only))
+        operation.pending_stores = list(failing)
+        operation.ended.set()
+
+    backups = SimpleNamespace(
+        stores=[SimpleNamespace(address=name, contents=Cached(read_store, 1.0)) for name in ("disk", "s3")],
         operations=SimpleNamespace(running=None),
-        start_backup=lambda *_, scheduled: started.append(now),
+        start_backup=start_backup,
     )
-    monkeypatch.setattr(server, "POLL_SECONDS", 0)
-    monkeypatch.setattr(server, "datetime", SimpleNamespace(now=lambda _: now))
-    task = asyncio.create_task(server.run_schedule(backups, backup_policy({}, [], unencrypted=True), "dev"))
-    for minutes, running in ((0, None), (1, "restore"), (2, None), (3, None), (5000, None), (5001, None)):
-        now, backups.operations.running = START + timedelta(minutes=minutes), running
-        for _ in range(20):
+    monkeypatch.setattr(schedule, "POLL_SECONDS", 0)
+    monkeypatch.setattr(schedule, "datetime", SimpleNamespace(now=lambda _: now))
+    task = asyncio.create_task(schedule.run_schedule(backups, backup_policy({}, (), unencrypted=True), "dev"))
+    for seconds, running in steps:
+        now, backups.operations.running = START + timedelta(seconds=seconds), running
+        for _ in range(30):
             await asyncio.sleep(0)
     task.cancel()
-    assert started == [START, START + timedelta(minutes=2), START + timedelta(minutes=5000)]
+    return started
+
+
+async def test_a_run_starts_when_it_is_due_and_no_other_operation_runs(monkeypatch):
+    steps = ((0, None), (60, "restore"), (120, None), (180, None), (300_000, None), (300_060, None))
+    assert await runs(monkeypatch, steps, StoreContents()) == [(second, "disk", "s3") for second in (0, 120, 300_000)]
+
+
+async def test_only_the_failed_store_is_retried_with_growing_pauses(monkeypatch):
+    steps = [(second, None) for second in range(0, 75, 5)]
+    found = await runs(monkeypatch, steps, StoreContents(readable=False), failing=["s3"])
+    assert found == [(0, "disk", "s3"), (10, "s3"), (30, "s3"), (60, "disk", "s3"), (70, "s3")]

@@ -13,6 +13,7 @@ from matriarch.cli.commands.migrate import ToolName
 from matriarch.cli.commands.target import NO_DATABASE, Url, database_url
 from matriarch.cli.doctor.check import Area
 from matriarch.cli.options import Endpoint, Json, Name, Namespace, Store, wants_json
+from matriarch.cli.settings.project import Project
 
 AREAS: tuple[Area, ...] = get_args(Area)
 
@@ -54,13 +55,20 @@ def doctor(
 
         diagnosis = diagnose_cluster(name, namespace, areas)
     else:
-        if areas == ("backups",) and store is None:
+        is_complete = (url and areas != ("backups",)) or (store and "backups" in areas)
+        project = Project.find().beside_flags() if is_complete else Project.find()
+        url = choice.url if (choice := project.database(url)) else None
+        uses_settings = store is None and (project.is_initialized or not is_complete) and project.has_store
+        has_store = store is not None or uses_settings
+        if areas == ("backups",) and not has_store:
             terminal.usage("No backups are given. Name a cluster, or add --store.")
-        if url is None and (store is None or "backups" not in areas):
+        if url is None and (not has_store or "backups" not in areas):
             terminal.usage(NO_DATABASE)
         from matriarch.cli.standalone.doctor import Subject, diagnose
 
-        diagnosis = out.read(diagnose(Subject(url, store, endpoint, migrations, tool), areas), "Running the checks")
+        tool = tool if modes.given(context, "tool") else project.tool or tool
+        subject = Subject(url, store, endpoint, migrations or project.migrations, tool, uses_settings)
+        diagnosis = out.read(diagnose(subject, areas), "Running the checks")
     checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
     healthy = all(check["result"] != "fail" for check in checks)
     document = {"healthy": healthy, "checks": checks}

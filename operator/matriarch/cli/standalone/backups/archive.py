@@ -18,33 +18,31 @@ from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.ownership import holds_sqlite
 
 
-def expire(access: StoreAccess, options: ExpireOptions) -> None:
+def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | None:
+    """Print the result, or return its document for JSON output."""
     store, window_days, dry_run = access.open(), options.window_days, options.dry_run
     window = None if window_days is None else timedelta(days=window_days)
     snapshot = access.call(lambda: engine.plan_expiry(store, access.keys, window), "inspecting the WAL archive")
     action = snapshot.turn if dry_run else access.call(lambda: engine.apply_expiry(store, snapshot), "expiring WAL")
     plan, expired = snapshot.plan, action.gone or snapshot.plan.gone
     if options.as_json:
-        show_json(
-            {
-                "step": action.step.value,
-                "dryRun": dry_run,
-                "before": format_lsn(plan.before),
-                "files": list(expired),
-                "bytes": snapshot.size(expired),
-                "kept": len(snapshot.archive.files) - len(expired),
-                "until": None if action.until is None else action.until.isoformat(timespec="seconds"),
-                "frozen": plan.frozen,
-                "notUnderstood": list(snapshot.listing.strange),
-            }
-        )
-        return
+        return {
+            "step": action.step.value,
+            "dryRun": dry_run,
+            "before": format_lsn(plan.before),
+            "files": list(expired),
+            "bytes": snapshot.size(expired),
+            "kept": len(snapshot.archive.files) - len(expired),
+            "until": None if action.until is None else action.until.isoformat(timespec="seconds"),
+            "frozen": plan.frozen,
+            "notUnderstood": list(snapshot.listing.strange),
+        }
     if plan.frozen is not None:
         note(f"warning: {plan.frozen}")
-        return
+        return None
     if not expired:
         show(f"Nothing to delete: the backups and the recovery window need all {len(snapshot.archive.files)} files.")
-        return
+        return None
     if dry_run:
         for name in expired:
             show(name)
@@ -53,6 +51,7 @@ def expire(access: StoreAccess, options: ExpireOptions) -> None:
         note(
             f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
         )
+    return None
 
 
 def _describe_step(action: ExpiryAction, *, dry_run: bool) -> str:

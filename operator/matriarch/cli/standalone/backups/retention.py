@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
@@ -10,6 +11,9 @@ from matriarch.backup.survivors import checked_retention, find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
+from matriarch.cli.settings.backup import retention_days
+from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.variables import Settings
 from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
@@ -18,15 +22,19 @@ from matriarch.common.progress import ProgressTracker, size
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import inspect_backups
+from matriarch.repository.manifest_reader import open_trusted
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 
 T = TypeVar("T")
 
+_ADD_A_RULE = "To delete old backups, add --keep-days N or --keep-count N."
+
 
 def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: bool) -> None:
     """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
-    access = StoreAccess(options)
+    access = StoreAccess.for_reading(options, names[0])
     keys, store = access.keys, _open(access)
     found = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
     chosen = {manifest.body.id: manifest.body for manifest in found}  # by ID, because another may become the latest
@@ -45,21 +53,30 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
 
 
 def expire(options: ExpireOptions) -> None:
-    """Apply retention to a SQLite store, or expire the WAL of a PostgreSQL store."""
-    access, dry_run = StoreAccess(options), options.dry_run
-    store = _open(access)
+    """Apply retention to every store."""
+    if options.store is None and (options.keep_days, options.keep_count) == (None, None):
+        settings = Settings(Project.find().values(["BACKUP_RETENTION_DAYS"]))
+        options = replace(options, keep_days=retention_days(settings) if settings.given else None)
+    StoreAccess(options).in_each_store(lambda access: _expire(access, options))
+
+
+def _expire(access: StoreAccess, options: ExpireOptions) -> None:
+    """Delete the expired backups, and then the WAL that no remaining backup needs."""
+    store, dry_run = _open(access), options.dry_run
     has_rule = options.keep_days is not None or options.keep_count is not None
-    if not access.call(lambda: ownership.holds_sqlite(store), "inspecting the store"):
-        if has_rule:
-            usage(
-                "--keep-days and --keep-count apply only to SQLite backups. For PostgreSQL, set a BackupSchedule's "
-                "retention, or use `matriarch delete-backup`."
-            )
-        archive.expire(access, options)
-        return
-    if options.window_days is not None:
+    is_sqlite = access.call(lambda: ownership.holds_sqlite(store), "inspecting the store")
+    if is_sqlite and options.window_days is not None:
         usage("--window-days applies only to PostgreSQL's WAL archive. For SQLite, use --keep-days or --keep-count.")
-    keys, rules = access.keys, Retention(days=options.keep_days, count=options.keep_count)
+    if not is_sqlite and not has_rule:
+        if document := archive.expire(access, options):
+            show_json(document)
+        note(_ADD_A_RULE)
+        return
+    keys = access.keys = access.keys if access.encrypts else ()  # With a key, unencrypted backups do not count.
+    rules = Retention(days=options.keep_days, count=options.keep_count, window_days=options.window_days)
+    kinds = {} if is_sqlite else access.call(lambda: _good_backups_by_kind(store, keys), "reading manifests")
+    if len(kinds) > 1:
+        rules = replace(rules, pinned=tuple(each for ids in kinds.values() for each in ids[: options.keep_count or 1]))
     if has_rule and not dry_run:
         rules = _read_survivors(access, partial(checked_retention, store, rules))
     done = access.call(
@@ -67,19 +84,36 @@ def expire(options: ExpireOptions) -> None:
         "applying retention",
         interrupted="`matriarch backups` lists the remaining backups",
     )
-    if options.as_json:
-        show_json({"dryRun": dry_run, "deleted": list(done.deleted), "kept": done.kept, "frozen": done.frozen})
-    else:
+    if not options.as_json:
         for name in done.deleted:
             show(name)
         show(f"{len(done.deleted)} backups {'would be' if dry_run else 'were'} deleted, and {done.kept} are kept.")
+    wal = archive.expire(access, options) if None in kinds and done.frozen is None else None
+    if options.as_json:
+        document = {"dryRun": dry_run, "deleted": list(done.deleted), "kept": done.kept, "frozen": done.frozen}
+        show_json(document | ({"wal": wal} if wal else {}))
     if not has_rule:
-        note("To delete old backups, add --keep-days N or --keep-count N.")
+        note(_ADD_A_RULE)
     elif done.frozen is not None and done.kept:
         note(f"warning: {done.frozen}")
         raise SystemExit(Exit.DEGRADED)
     elif not dry_run and len(done.deleted) == engine.MAX_DELETIONS:
         note(f"One run deletes at most {engine.MAX_DELETIONS} backups. Run the command again to continue.")
+
+
+def _good_backups_by_kind(store: Store, keys: tuple[Kek, ...]) -> dict[frozenset[str] | None, list[str]]:
+    """Group the IDs, newest first, by the databases that they hold. None stands for physical backups.
+
+    One server's store can mix these, and a backup of one kind is no substitute for one of another.
+    """
+    kinds: dict[frozenset[str] | None, list[str]] = {}
+    for backup in inspect_backups(store, catalog.read_catalog(store), keys):
+        if backup.is_good and backup.manifest.body.physical is not None:
+            kinds.setdefault(None, []).append(backup.id)
+        elif backup.is_good and backup.opens and backup.manifest.body.tables:
+            databases = open_trusted(store, backup.manifest, keys, allow_unencrypted=True).details.databases
+            kinds.setdefault(frozenset(each.name for each in databases), []).append(backup.id)
+    return kinds
 
 
 def _open(access: StoreAccess) -> Store:

@@ -1,0 +1,58 @@
+"""Write the files of `matriarch init`. A file is only ever created or appended to."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from matriarch.cli.settings.project import PRIVATE_FOLDER, make_private_folder
+from matriarch.cli.terminal import note, printable
+
+_HEADER = """\
+# Matriarch's settings. Commit this file, and keep secrets in .env or the environment.
+# Flags and exported variables override this file, which overrides .env.
+"""
+_EXAMPLES = """
+# When `matriarch serve` backs up, in UTC, and how long it keeps those backups:
+# BACKUP_SCHEDULE="0 2 * * *"
+# BACKUP_RETENTION_DAYS=30
+
+# A copy off this machine, with BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY in .env:
+# BACKUP_S3_BUCKET=my-backups
+"""
+_COPIES = ("**/*.before-restore-*", "**/.*.restoring-*")  # unencrypted, beside a SQLite file
+
+
+def quote_value(text: str) -> str:
+    return text if re.fullmatch(r"[-\w./:~]+", text) else '"' + re.sub(r'(["\\$])', r"\\\1", text) + '"'
+
+
+def settings_text(values: Mapping[str, str]) -> str:
+    return _HEADER + "".join(f"{name}={value}\n" for name, value in values.items()) + _EXAMPLES
+
+
+def create(path: Path, text: str, mode: int = 0o600) -> None:
+    if path.parent.name == PRIVATE_FOLDER.name:
+        make_private_folder(path.parent)
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())  # A backup must not outlive its key in a crash.
+    note(printable(f"created {os.path.relpath(path)}"))
+
+
+def ignore(root: Path, private: Sequence[Path]) -> None:
+    """Keep these paths and the copies of a database out of Git, and out of images if the project builds any."""
+    paths = (Path(os.path.relpath(path, root)) for path in private)
+    inside = [path for path in paths if path.parts and path.parts[0] not in ("..", PRIVATE_FOLDER.name)]
+    patterns = [*("/" + re.sub(r"([*?[\\])", r"\\\1", str(path)) for path in (PRIVATE_FOLDER, *inside)), *_COPIES]
+    builds_image = (root / ".dockerignore").exists() or (root / "Dockerfile").exists()
+    for path in (root / ".gitignore", *([root / ".dockerignore"] if builds_image else [])):
+        content = path.read_bytes() if path.exists() else b""
+        if missing := [line for line in map(os.fsencode, patterns) if line not in content.splitlines()]:
+            end = b"\r\n" if b"\r\n" in content else b"\n"
+            with path.open("ab") as file:
+                file.write((end if content else b"") + end.join([b"# Matriarch's keys and data", *missing, b""]))
+            note(f"added {len(missing)} patterns to {path.name}")

@@ -1,0 +1,39 @@
+"""Take the backups of BACKUP_SCHEDULE, and make up for those that were missed or have failed."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+from matriarch.cli.serve.backups import Backups
+from matriarch.cli.serve.operations import Operation
+from matriarch.cli.serve.responses import is_overdue
+from matriarch.cli.serve.settings import BackupPolicy
+
+POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
+FIRST_RETRY = timedelta(seconds=10)
+LONGEST_RETRY = timedelta(hours=1)
+
+
+async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
+    """Run until cancelled. A retry writes only to the stores that still lack the backup."""
+    if policy.cron is None or policy.lacks_key:
+        return
+    now, pending = datetime.now(UTC), []
+    for store in backups.stores:
+        contents = await store.contents.get()
+        if not contents.readable or is_overdue(contents, policy, now):  # After a boot, the network may come up late.
+            pending.append(store.address)
+    due, not_before, pause = policy.next_run(now), now, FIRST_RETRY
+    while True:
+        now = datetime.now(UTC)
+        if due is not None and now >= due:
+            pending = [store.address for store in backups.stores]
+            due, not_before, pause = policy.next_run(now), now, FIRST_RETRY
+        if pending and now >= not_before and backups.operations.running is None:
+            operation = Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}", is_scheduled=True)
+            backups.start_backup(operation, {}, pending)
+            await operation.ended.wait()
+            pending = operation.pending_stores
+            not_before, pause = datetime.now(UTC) + pause, min(2 * pause, LONGEST_RETRY)
+        await asyncio.sleep(POLL_SECONDS)

@@ -1,0 +1,102 @@
+"""Keep track of the backups in one store of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+from functools import cached_property
+
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.cli.serve.settings import BackupPolicy
+from matriarch.cli.settings.stores import address
+from matriarch.cli.standalone.context import STORE_OUTAGE
+from matriarch.common.cache import Cached
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError
+from matriarch.repository import catalog
+from matriarch.repository.inventory import StoredBackup, inspect_backups
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
+
+STORE_MAX_AGE = 2.0  # seconds
+STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
+INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
+
+
+@dataclass(frozen=True, slots=True)
+class StoreContents:
+    backups: tuple[StoredBackup, ...] = ()
+    """Newest first."""
+    problem: str | None = None
+    readable: bool = True
+    has_key: bool = False
+    """Whether `serve` can decrypt. If so, a backup under another key does not count."""
+
+    @property
+    def manifests(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups]
+
+    @property
+    def good(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups if backup.is_good and (backup.opens or not self.has_key)]
+
+
+class StoreReader:
+    def __init__(self, spec: StoreSpec, policy: BackupPolicy, stop: StopFlag) -> None:
+        self.spec, self.address = spec, address(spec)
+        self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
+        self._policy = policy
+        self._stop = stop
+        self._manifests: dict[str, Manifest] = {}
+        self._inspected: dict[str, StoredBackup] = {}
+        self._inspection_key: object = None
+        self._wal_gap = ""
+
+    @cached_property
+    def _store(self) -> Store:
+        """Opened on first use, so that missing credentials do not stop the backups to other stores."""
+        return open_store(self.spec, self._stop, outage=STORE_OUTAGE)
+
+    async def recent_contents(self) -> StoreContents:
+        return await self.contents.latest(STORE_PATIENCE) or await self.contents.get()
+
+    def _read_store(self) -> StoreContents:
+        """List the store. A manifest never changes, so only new ones are downloaded."""
+        known, listed = self._manifests, set[str]()
+
+        def is_new(backup_id: str) -> bool:
+            listed.add(backup_id)
+            return backup_id not in known
+
+        try:
+            self._store.check()
+            new = catalog.read_catalog(self._store, is_new)
+            found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
+            manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
+            self._manifests = {each.body.id: each for each in manifests}
+            backups = self._inspect(catalog.Catalog(manifests, new.broken))
+        except MatriarchError as error:
+            return StoreContents(problem=str(error), readable=False)
+        problems = [*(b.problem for b in backups[:1]), *(str(b.error) for b in new.broken), self._wal_gap]
+        has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
+        return StoreContents(backups, next(filter(None, problems), None), has_key=has_key)
+
+    def _inspect(self, known: catalog.Catalog) -> tuple[StoredBackup, ...]:
+        """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""
+        keys = self._policy.keys
+        key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
+        earlier = self._inspected if key == self._inspection_key else {}
+        found, ids = dict(earlier), [manifest.body.id for manifest in known.manifests]
+        for backup in inspect_backups(self._store, known, keys):
+            found[backup.id] = backup
+            if backup.is_good and found.keys() >= set(ids):
+                break
+        backups = tuple(found[backup_id] for backup_id in ids)
+        if found != earlier:
+            archive = restorable(self._store, keys, backups=backups)
+            self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
+        self._inspected, self._inspection_key = found, key
+        return backups

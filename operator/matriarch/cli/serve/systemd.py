@@ -1,0 +1,40 @@
+"""Fill in `matriarch.service` for the current user and project."""
+
+from __future__ import annotations
+
+import getpass
+import json
+import os
+import sys
+from pathlib import Path
+
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.settings.project import PROJECT_FILE, Project
+from matriarch.cli.terminal import usage, warn
+
+
+def project_unit(options: ServeOptions) -> str:
+    """Every user can read a unit, so it gets no option that could hold a secret."""
+    project = Project.find()
+    public = ServeOptions(port=options.port, allow_restore=options.allow_restore, allow_cancel=options.allow_cancel)
+    if not project.is_initialized or options != public:
+        usage(
+            f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --print-unit "
+            "only with --port, --allow-restore and --allow-cancel."
+        )
+    if exported := sorted(name for name in os.environ if name.startswith(("BACKUP_", "DATABASE_URL", "AWS_ACCESS"))):
+        warn(f"The service does not get your exported {', '.join(exported)}. See docs/local/settings.md.")
+    flags = " --allow-restore" * options.allow_restore + " --allow-cancel" * options.allow_cancel
+    values = {
+        "User": getpass.getuser(),
+        "WorkingDirectory": str(project.root),
+        "Environment": _quote(f"PATH={os.environ.get('PATH', os.defpath)}"),  # for PostgreSQL's programs
+        # -P keeps the project's own Python modules from replacing those of Matriarch.
+        "ExecStart": f"{_quote(sys.executable)} -P -m matriarch.cli.main serve --port {options.port}{flags}",
+    }
+    lines = (line.partition("=") for line in Path(__file__).with_name("matriarch.service").read_text().splitlines())
+    return "\n".join(name + sign + values.get(name, value).replace("%", "%%") for name, sign, value in lines)
+
+
+def _quote(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)

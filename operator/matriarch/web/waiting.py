@@ -1,0 +1,48 @@
+"""Answer a request for a backup or a restore when that has ended.
+
+The status and the headers are sent at once, as without waiting. The body is white space, which keeps clients and
+proxies from timing out, followed by the final state. It is sent after the handler returns, outside its time limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from typing import Any
+
+from matriarch.common.errors import MatriarchError, Unavailable
+
+MAX_WAIT = 86_400.0  # seconds
+LONGEST_PAUSE = 2.0  # seconds between polls
+POLL_TIMEOUT = 30.0  # seconds
+
+
+def preferred_wait(header: str) -> float | None:
+    """Return the seconds that a Prefer header (RFC 7240) asks to wait, or None if it leaves that open."""
+    preferences = [each.partition(";")[0].strip().lower() for each in header.split(",")]
+    for each in preferences:
+        if found := re.fullmatch(r'wait(?:\s*=\s*"?([0-9]+)"?)?', each):
+            return min(float(found[1] or MAX_WAIT), MAX_WAIT)
+    return 0 if "respond-async" in preferences else None
+
+
+async def final_state(
+    state: Mapping[str, Any], poll: Callable[[], Awaitable[Mapping[str, Any]]], seconds: float
+) -> AsyncIterator[bytes]:
+    """Yield the body. After `seconds`, it has the last state that was seen."""
+    deadline, pause = time.monotonic() + seconds, 0.05
+    while not state["completed"] and state["state"] != "Failed" and (left := deadline - time.monotonic()) > 0:
+        yield b" "
+        await asyncio.sleep(min(pause, left))
+        pause = min(pause * 1.2, LONGEST_PAUSE)
+        try:
+            state = await asyncio.wait_for(poll(), POLL_TIMEOUT)
+        except (Unavailable, TimeoutError):
+            continue
+        except MatriarchError as error:  # such as an expired token, or a deleted resource
+            state = {**state, "message": f"The result is not known: {error}"}
+            break
+    yield json.dumps(state).encode()
