@@ -98,7 +98,7 @@ def django_url(database: Mapping[str, Any]) -> str:
     """Convert an entry of Django's DATABASES."""
     engine = database.get("ENGINE", "")
     if re.search("sqlite|spatialite", engine):
-        return "file:" + database["NAME"].removeprefix("file:")
+        return "file:" + str(database["NAME"]).removeprefix("file:")
     if not re.search("postg|psql", engine):
         usage(f"Django uses {engine}, which is not known as PostgreSQL or SQLite. If it is one of them, add --url.")
     user, password, host, port, name = (
