@@ -28,6 +28,7 @@ from matriarch.repository.stores.factory import open_store
 
 SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
+SILENT_STORE = 20.0  # seconds; one store that hangs must not make a restore from another time out
 
 
 class Backups:
@@ -50,7 +51,8 @@ class Backups:
 
     async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
         """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
-        contents = await asyncio.gather(*(store.contents.get() for store in self.stores))
+        limit = SILENT_STORE if len(self.stores) > 1 else None
+        contents = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
         if contents and not any(each.readable for each in contents):
             raise Unavailable(str(contents[0].problem), reason="StoreUnavailable")
         lists = [[(store, b) for b in each.backups] for store, each in zip(self.stores, contents, strict=True)]

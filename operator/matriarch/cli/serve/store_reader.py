@@ -60,6 +60,12 @@ class StoreReader:
         """Opened on first use, so that missing credentials do not stop the backups to other stores."""
         return open_store(self.spec, self._stop, outage=STORE_OUTAGE)
 
+    async def contents_within(self, seconds: float | None) -> StoreContents:
+        try:
+            return await asyncio.wait_for(self.contents.get(), seconds)
+        except TimeoutError:
+            return StoreContents(problem=f"{self.address} did not respond in time.", readable=False)
+
     async def recent_contents(self) -> StoreContents:
         return await self.contents.latest(STORE_PATIENCE) or await self.contents.get()
 
