@@ -83,7 +83,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
 
     async def work() -> tuple[DrillResult, str]:
         place = await asyncio.to_thread(access.open_cluster)
-        found = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted)
+        found = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted, None)
         task = DrillTask(
             backup=found.body.name,  # pin the name, because another backup may become the latest
             method=found.body.kind,

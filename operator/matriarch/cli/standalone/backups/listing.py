@@ -158,7 +158,7 @@ def verify(options: VerifyOptions) -> None:
     file = sqlite_path(against) if against is not None and modes.is_sqlite(against) else None
     store = access.call(access.open_cluster, "looking for backups")
     keys, name = access.keys, options.backup_id or "latest"
-    opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, not access.encrypts))
+    opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, not access.encrypts, None))
     below: list[str] = []
     differences, reach = {}, None
     if against is not None:
