@@ -227,8 +227,8 @@ def test_the_url_of_a_django_database(host):
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd")
 def test_the_systemd_unit(tmp_path):
     Path("matriarch.env").touch()
-    run("serve", "--print-unit", "--notify-url", "http://127.0.0.1/secret", code=2)
-    unit = run("serve", "--print-unit", "--allow-restore").stdout
+    run("serve", "--systemd", "--notify-url", "http://127.0.0.1/secret", code=2)
+    unit = run("serve", "--systemd", "--allow-restore").stdout
     assert f"WorkingDirectory={tmp_path}\n" in unit
     assert " --allow-restore\n" in unit
     Path("shop.service").write_text(unit)

@@ -76,6 +76,7 @@ STANDALONE = {
     "audit": "--url file:dev.db",
     "backup": "--url file:dev.db --store backups --unencrypted",
     "backups": "--store backups",
+    "dashboard": "--url file:dev.db",
     "doctor": "performance --url file:dev.db",
     "drill": "--store backups",
     "forecast": "--url file:dev.db",

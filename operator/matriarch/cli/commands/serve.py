@@ -12,8 +12,8 @@ from matriarch.cli.terminal import show
 
 def serve(
     options: ServeOptions,
-    print_unit: Annotated[
-        bool, typer.Option("--print-unit", help="Print a systemd unit that runs this command for the project.")
+    systemd: Annotated[
+        bool, typer.Option("--systemd", help="Print a systemd unit that runs this command for the project.")
     ] = False,
 ) -> None:
     """Back up one database on a schedule, and serve its REST API and dashboard, without Kubernetes.
@@ -22,7 +22,7 @@ def serve(
     failed one, and keeps them for BACKUP_RETENTION_DAYS (default 30). Without a store, it takes no backups. The server
     listens only on localhost and asks for no token.
     """
-    if print_unit:
+    if systemd:
         from matriarch.cli.serve.systemd import project_unit
 
         show(project_unit(options))

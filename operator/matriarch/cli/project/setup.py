@@ -71,7 +71,7 @@ def set_up(url: str | None, store: str | None, *, yes: bool) -> None:
             raise
         finally:
             if key is not None:
-                note(printable(f"\nKeep a copy of {key} elsewhere, as in a password manager. Every restore needs it."))
+                note(f"\nKeep a copy of {printable(key)} elsewhere, as in a password manager. Every restore needs it.")
         if all(spec.local for spec in specs):
             note(f"The backups are only on this machine. {PROJECT_FILE} shows how to add a bucket.")
         note(_NEXT)
@@ -130,6 +130,8 @@ def _plan_stores(project: Project, flag: str | None, new: _Additions) -> tuple[S
     configured = replace(project, is_initialized=True)
     specs = stores.choose_stores(configured, None, None)
     if flag is not None:
+        if "," in flag:
+            usage(f"--store takes one store, without a comma. List several under BACKUP_STORE in {PROJECT_FILE}.")
         (spec,) = stores.choose_stores(configured, flag, None)
         new.settings["BACKUP_STORE"] = files.quote_value(flag)
         if stores.address(spec) not in map(stores.address, specs):

@@ -19,7 +19,7 @@ def project_unit(options: ServeOptions) -> str:
     public = ServeOptions(port=options.port, allow_restore=options.allow_restore, allow_cancel=options.allow_cancel)
     if not project.is_initialized or options != public:
         usage(
-            f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --print-unit "
+            f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --systemd "
             "only with --port, --allow-restore and --allow-cancel."
         )
     if exported := sorted(name for name in os.environ if name.startswith(("BACKUP_", "DATABASE_URL", "AWS_ACCESS"))):
