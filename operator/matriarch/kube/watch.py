@@ -128,6 +128,8 @@ async def _events(
             if is_cheap and time.monotonic() - started > 1.0:
                 version, failures = None, 0
                 continue
+            if is_cheap:
+                raise Unavailable(f"watch {kind}: ended immediately")
         except Gone:
             version = None
         except (Unavailable, ApiError) as e:

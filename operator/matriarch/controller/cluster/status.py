@@ -22,7 +22,7 @@ from matriarch.controller.writes import apply_status
 from matriarch.decide.backup import archive_health, recoverable
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
-from matriarch.decide.cluster.assessment import describe, is_instance_ready
+from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.cluster.placement import spread_condition
@@ -142,7 +142,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
     status: Object = {
         **common_status(view.resource, phase(verdict), own_conditions, view.now),
         "instances": sum(i.pod is not None for i in mine),
-        "readyInstances": sum(is_instance_ready(i) for i in mine),
+        "readyInstances": sum(_is_pod_ready(i) for i in mine),
         "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),
         "awaitsVolumes": has_no_volumes(facts) or None,
         "architecture": cluster_architecture(view),
@@ -278,7 +278,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
         "name": i.name,
         "role": answer.get("role") or "none",
         "state": answer.get("state") or ("hibernated" if stopped else "unreachable"),
-        "ready": is_instance_ready(i),
+        "ready": _is_pod_ready(i),
         "timeline": answer.get("timeline"),
         "lsn": answer.get("lsn"),
         "lagBytes": lag_bytes(view.facts, i),
@@ -297,7 +297,7 @@ def _instance(i: Instance, view: ClusterView) -> Object:
 
 
 def _message(i: Instance) -> str:
-    if is_instance_ready(i) and i.agent is not None:
+    if _is_pod_ready(i) and i.agent is not None:
         return i.agent.reason[:1024]
     return describe(i)[:1024]
 
@@ -402,3 +402,8 @@ def _without_volatile(status: Object) -> Object:
 def _moving(status: Object) -> Any:
     moving = {i["name"]: [i.get(k) for k in _VOLATILE] for i in status.get("instanceStatuses") or ()}
     return moving, status.get("walArchive"), status.get("recoveryWindow")
+
+
+def _is_pod_ready(instance: Instance) -> bool:
+    """Unlike `is_instance_ready`, this does not depend on the operator reaching the agent."""
+    return instance.pod is not None and instance.pod.ready and not instance.pod.terminating

@@ -35,6 +35,7 @@ def _logical(server: Server, access: StoreAccess, options: BackupOptions) -> Non
         compression=options.compress,
         encryption=not options.unencrypted,
     )
+    _ = access.keys  # Refuse a bad key before the directory is created.
     store = access.open_for_backup()
     opened, warnings = access.run(access.transfer(store).back_up_server(server, task))
     body = opened.body
