@@ -351,6 +351,7 @@ async def test_a_dropped_index_shows_as_a_regression(pg: Postgres) -> None:
 
     (finding,) = found(report, "query-regression")
     assert (finding.query, finding.severity, finding.evidence["calls"]) == (query, "warning", 20)
+    assert "projectId" in finding.title
     assert report.queries[0].previous_mean_ms < report.queries[0].mean_ms
 
 

@@ -40,6 +40,7 @@ STATEMENT_STEPS = {300: 3 * HOUR, HOUR: 2 * DAY, DAY: RETENTION_SECONDS}
 SEQUENCE_STEPS = {7200: RETENTION_SECONDS}
 STATEMENTS_PER_BUCKET = 200
 """A bucket keeps this many statements by time, and as many by calls."""
+MAX_SNAPSHOT_GAP = 600  # seconds
 MAX_TEXTS = 1000
 MAX_TEXT_LENGTH = 8000
 BATCH_BYTES = 256 * 2**10
@@ -236,13 +237,17 @@ class HistoryStore:
         """Store and return the increase since the previous snapshot.
 
         The first snapshot is only a baseline, unless the statistics began so recently that they belong to this hour.
+        Calls that were not sampled count at their earliest possible time, so that no period includes older ones.
         """
         previous = self.last_snapshot(instance)
         is_recent = snapshot.time - snapshot.reset_time <= HOUR
         changes = snapshot.since(previous) if previous else dict(snapshot.statements if is_recent else {})
+        is_sampled = previous is not None and snapshot.time - previous.time <= MAX_SNAPSHOT_GAP
+        earliest = max(snapshot.reset_time, previous.time if previous else 0)
+        age = 0 if is_sampled or not changes else max(0, snapshot.time - earliest)
 
         def write() -> None:
-            self._merge("statements", STATEMENT_STEPS, instance, snapshot.time, _nest(changes), _merge_statements)
+            self._merge("statements", STATEMENT_STEPS, instance, snapshot.time, _nest(changes), _merge_statements, age)
             self._put("snapshot", 0, 0, instance, snapshot.time, DAY, [snapshot.reset_time, _nest(snapshot.statements)])
 
         self._write(write)
@@ -384,13 +389,13 @@ class HistoryStore:
         now: float,
         sample: Any,
         merge: Callable[[Any, Any], Any],
+        age: float = 0,
     ) -> None:
         self._execute("DELETE FROM buckets WHERE expires < ?", now)
         for step, kept in steps.items():
-            start = int(now // step * step)
-            self._put(
-                kind, step, start, instance, now, kept + step, merge(self._get(kind, step, start, instance), sample)
-            )
+            start = int((now - age) // step * step)
+            document = merge(self._get(kind, step, start, instance), sample)
+            self._put(kind, step, start, instance, now, kept + step - age, document)
 
     def _get(self, kind: str, step: int, start: int, instance: str) -> Any:
         query = f"SELECT document FROM buckets WHERE {_KEY}"  # noqa: S608

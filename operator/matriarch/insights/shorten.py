@@ -11,6 +11,8 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 
+from matriarch.sql.tokens import tokenize
+
 WIDTH = 160
 
 _NAME = r'(?:\w+|"(?:[^"]|"")+")'
@@ -55,19 +57,38 @@ def _without_lists(text: str) -> str:
 
 
 def _fit(text: str, width: int) -> str:
-    """Give up the join conditions first, then the select list, the tables in the filter, and the middle."""
+    """Give up the join conditions first, then the select list, the joins, the order, and the filter's middle last."""
     if len(text) > width:
         text = _JOIN_CONDITION.sub("", text)
     if len(text) > width:
-        text = re.sub(r"^(SELECT) .{12,}? (FROM) ", r"\1 … \2 ", text, count=1, flags=re.IGNORECASE)
+        text = _omit(text, {"select"}, {"from"}, keep_keyword=True)
     if len(text) > width:
-        source, where, rest = text.rpartition(" WHERE ")
-        text = source + where + re.sub(r"\b\w+\.(?=\w)", "", rest) if where else text
+        source, *rest = re.split(r"( WHERE )", text, maxsplit=1, flags=re.IGNORECASE)
+        text = source + re.sub(r"\b\w+\.(?=\w)", "", "".join(rest))
+    if len(text) > width:
+        text = _omit(text, {"join", "inner", "left", "right", "full", "cross"}, {"where"})
+    if len(text) > width:
+        text = _omit(text, {"set"}, {"where"}, keep_keyword=True)
+    if len(text) > width and " where " in text.lower():
+        text = _omit(text, {"group", "order", "limit", "returning"}, {""})
     if len(text) <= width:
         return text
     tail = width * 2 // 5
     start, end = re.sub(r" \S{0,12}$", "", text[: width - tail - 3]), re.sub(r"^\S{0,12} ", "", text[-tail:])
     return f"{start} … {end}"
+
+
+def _omit(text: str, first: set[str], following: set[str], *, keep_keyword: bool = False) -> str:
+    """Omit a long clause of the outer statement, from a keyword in `first` to one in `following`; "" is the end."""
+    start, position, depth = None, 0, 0
+    for word in [*(token.text for token in tokenize(text)), ""]:
+        depth += (word == "(") - (word == ")")
+        if depth == 0 and start is None and word.lower() in first:
+            start = position + (len(word) + 1 if keep_keyword else 0)
+        elif depth == 0 and start is not None and word.lower() in following:
+            return f"{text[:start]}… {text[position:]}".rstrip() if position - start > 12 else text
+        position += len(word)
+    return text
 
 
 def _with_difference(summary: str, text: str, group: Sequence[str], width: int) -> str:

@@ -70,6 +70,17 @@ def test_each_call_counts_once_across_steps_and_resets(open_store: Open) -> None
     assert (store.statements(0, split)[KEY].calls, store.statements(split)[KEY].calls) == (21, 1)
 
 
+@pytest.mark.parametrize("sampled_before", [False, True])
+def test_calls_from_before_a_start_do_not_count_as_recent(open_store: Open, sampled_before: bool) -> None:
+    store = open_store()
+    if sampled_before:
+        record(store, START, 0, reset_time=START)
+    record(store, START + 18 * 60, 10, reset_time=START)
+    record(store, START + 19 * 60, 20, reset_time=START)
+    assert (store.first_statement_time("a"), store.statements(START)[KEY].calls) == (START, 20)
+    assert store.statements(START + 15 * 60)[KEY].calls == 10
+
+
 def test_peers_converge_and_return_the_rows_of_a_lost_volume(open_store: Open) -> None:
     first, second, recloned = open_store(), open_store(), open_store()
     record(first, START, 5, reset_time=START)
@@ -112,7 +123,7 @@ def test_the_size_cap_drops_the_oldest_rows(open_store: Open, tmp_path: Path) ->
         statements = {("app", str(number)): Counters(hour, hour, hour, hour) for number in range(300)}
         store.record_statements("a" * 3000, Snapshot(START + hour * HOUR, 0, statements))
         assert store.error is None
-    assert store.statements(START + 40 * HOUR)[KEY].calls == 1
+    assert store.statements(START + 39 * HOUR)[KEY].calls == 1
     assert store.statements(0, START + 3 * HOUR) == {}
     store.close()
     assert (tmp_path / "history.db").stat().st_size <= 256 * 1024

@@ -33,6 +33,18 @@ def select(table, rest, columns=COLUMNS):
             'UPDATE "t" SET "a" = $1, "b" = NULL, "c" = $2::timestamptz, "d" = $3 WHERE "t"."id" = $4',
             "UPDATE t SET a = $1, … WHERE id = $4",
         ),
+        (
+            (
+                "SELECT e.id, (SELECT max(x) FROM y WHERE y.id = e.id) FROM entries e LEFT JOIN feeds f ON f.id=e.feed_id "
+                "LEFT JOIN categories c ON c.id=f.category_id WHERE e.user_id = $1 AND e.starred is true "
+                "ORDER BY e.published_at DESC, e.id DESC LIMIT $2 OFFSET $3"
+            ),
+            "SELECT … FROM entries e … WHERE user_id = $1 AND starred is true …",
+        ),
+        (
+            "update entries set status=$1, changed_at=now(), title=lower(title) where user_id=$2 and feed_id=$3 and x",
+            "update entries set … where user_id=$2 and feed_id=$3 and x",
+        ),
         ('SELECT count(*) FROM "odd name"', 'SELECT count(*) FROM "odd name"'),
     ],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from matriarch.insights.history import Counters
@@ -9,9 +10,10 @@ from matriarch.insights.postgresql.catalog import ForeignKey
 from matriarch.insights.postgresql.conditions import comparisons
 from matriarch.insights.postgresql.plans import Table
 from matriarch.insights.postgresql.statements import Statement, is_select, keywords, table_names
-from matriarch.insights.redact import is_query
+from matriarch.insights.redact import command, is_query
 from matriarch.reports.insights import Finding, Severity, Value
 
+MAX_NAMED_COLUMNS = 4
 SLOW_MS = 100
 VERY_SLOW_MS = 1000
 VERY_SLOW_CALLS = 3
@@ -30,11 +32,15 @@ CLOSE_LOOP_TOLERANCE = 0.01  # a looser match can be a coincidence
 def query_findings(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKey]) -> list[Finding]:
     """Apply all rules to the statements of one database."""
     queries = [statement for statement in statements if statement.recent.calls and is_query(statement.text)]
-    found = [rule(statement) for statement in queries for rule in (slow_query, regression, unbounded_result)]
+    rules = (slow_query, regression, unbounded_result)
+    notable = [(each, _describe(each)) for each in queries if any(rule(each, "") for rule in rules)]
+    counts = Counter(name for _, name in notable)
+    named = [(each, name if counts[name] == 1 else f"{name} (ID {each.id})") for each, name in notable]
+    found = [rule(statement, name) for statement, name in named for rule in rules]
     return [*filter(None, found), *n_plus_one(queries, foreign_keys)]
 
 
-def slow_query(statement: Statement) -> Finding | None:
+def slow_query(statement: Statement, name: str) -> Finding | None:
     recent = statement.recent
     if recent.mean_ms < SLOW_MS:
         return None
@@ -42,13 +48,13 @@ def slow_query(statement: Statement) -> Finding | None:
         "slow-query",
         "warning" if recent.mean_ms >= VERY_SLOW_MS and recent.calls >= VERY_SLOW_CALLS else "info",
         statement,
-        f"{_describe(statement)} takes {recent.mean_ms:,.0f} ms on average",
+        f"{name} takes {recent.mean_ms:,.0f} ms on average",
         "Apply the index advice for this query, if there is any. Otherwise start at the costliest step of its plan. "
         "A slow query that reads few blocks is usually waiting for a lock.",
     )
 
 
-def regression(statement: Statement) -> Finding | None:
+def regression(statement: Statement, name: str) -> Finding | None:
     recent, previous = statement.recent, statement.previous
     if previous is None or min(recent.calls, previous.calls) < REGRESSION_CALLS:
         return None
@@ -60,7 +66,7 @@ def regression(statement: Statement) -> Finding | None:
         "query-regression",
         "warning" if reads_more or recent.mean_ms >= VERY_SLOW_MS else "info",
         statement,
-        f"{_describe(statement)} slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
+        f"{name} slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
         "It reads more blocks than before. Check whether a migration dropped an index, and run ANALYZE on its tables."
         if reads_more
         else "It reads about as many blocks as before. Check for lock waits, and for a lack of CPU or disk throughput.",
@@ -69,7 +75,7 @@ def regression(statement: Statement) -> Finding | None:
     )
 
 
-def unbounded_result(statement: Statement) -> Finding | None:
+def unbounded_result(statement: Statement, name: str) -> Finding | None:
     recent = statement.recent
     if recent.rows_per_call < MANY_ROWS or recent.calls < MANY_ROWS_CALLS:
         return None
@@ -79,7 +85,7 @@ def unbounded_result(statement: Statement) -> Finding | None:
         "unbounded-result",
         "warning" if recent.rows_per_call >= VERY_MANY_ROWS else "info",
         statement,
-        f"{_describe(statement)} without LIMIT returns {recent.rows_per_call:,.0f} rows per call",
+        f"{name} without LIMIT returns {recent.rows_per_call:,.0f} rows per call",
         "Read the rows in pages, with ORDER BY and LIMIT (in Prisma, `take` and `cursor`), or aggregate them in SQL.",
     )
 
@@ -121,14 +127,17 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
 
 
 def _describe(statement: Statement) -> str:
-    """Name the table that the statement writes, or else the one with the costliest scan."""
+    """Name the table that the statement writes, or else the one with the costliest scan, and the filtered columns."""
     if plan := statement.plan:
         written = [plan.relation(node).parent for node in plan.nodes() if node["Node Type"] == "ModifyTable"]
         scans = sorted(plan.scans.values(), key=lambda scan: -sum(node["Total Cost"] for node in scan.nodes))
         tables = [*written, *(scan.table for scan in scans)]
     if not plan or (not tables and plan.has("Foreign Scan", "Custom Scan")):
         tables = table_names(statement.text)
-    return f"A query on {tables[0]}" if tables else "A query"
+    filters = [each for each in comparisons(plan) if each.kind != "join"] if plan else []
+    columns = list(dict.fromkeys(column for each in filters for column in each.key.columns))[:MAX_NAMED_COLUMNS]
+    kind = {"insert": "An INSERT", "update": "An UPDATE", "delete": "A DELETE"}.get(command(statement.text), "A query")
+    return kind + (f" on {tables[0]}" if tables else "") + (f" by {', '.join(columns)}" if columns else "")
 
 
 def _is_lookup(statement: Statement) -> bool:

@@ -74,3 +74,9 @@ def test_unused_indexes(index: Index, first_seen: float, used_on_former_primary:
     current = IndexUsage("b", NOW, {("app", "1"): IndexUse(0, first_seen, 0)})
     former = IndexUsage("a", NOW - DAY, {("app", "1"): IndexUse(0, first_seen, used_on_former_primary)})
     assert bool(unused_indexes("app", [index], [current], [current, former], NOW)) == is_unused
+
+
+def test_slow_queries_on_one_table_have_different_titles() -> None:
+    slow, texts = counters(3, 500), (SELECT, f"{SELECT} AND c", "DELETE FROM t")
+    findings = query_findings([Statement("app", str(n), "app", text, slow, slow) for n, text in enumerate(texts)], [])
+    assert len({finding.title for finding in findings}) == len(texts)
