@@ -7,9 +7,11 @@ import re
 import sys
 import textwrap
 from collections.abc import Awaitable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from matriarch.cli.doctor.check import Area, Check
+from matriarch.cli.prisma_indexes import PrismaModel, schema_change
 from matriarch.cli.terminal import Exit, note, printable, run, show, table
 from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import duration, size
@@ -76,14 +78,41 @@ def format_inspection(inspection: Inspection) -> str:
     return table(head, (list(map(_value, inspection.columns, row)) for row in inspection.rows))
 
 
-def format_report(report: Report) -> str:
+def format_report(report: Report, models: Sequence[PrismaModel] = (), *, plans: bool = False) -> str:
+    """Return the fixes, the findings and the busiest statements. `plans` adds plans and whole queries."""
     is_partial = report.skipped and not report.findings
-    sections = ["No findings from the checks that ran." if is_partial else format_findings(report.findings)]
+    findings = report.findings if plans else _abridged(report.findings)
+    sections = [
+        _format_fixes(report.findings, models),
+        "No findings from the checks that ran." if is_partial else format_findings(findings),
+    ]
     sections += map(_format_skipped, report.skipped)
     if report.queries:
         period = f" in the last {duration(report.window_seconds)}" if report.window_seconds else ""
         sections.append(f"Statements by total time{period}:\n{_format_queries(report.queries[:MAX_QUERIES])}")
-    return "\n\n".join(sections)
+    if not plans and any(finding.plan for finding in report.findings):
+        sections.append("Add --plans to see the findings' plans and whole queries.")
+    return "\n\n".join(filter(None, sections))
+
+
+def _format_fixes(findings: Sequence[Finding], models: Sequence[PrismaModel]) -> str:
+    fixes: dict[tuple[str | None, str], Finding] = {}
+    for finding in findings:
+        if finding.sql:
+            fixes.setdefault((finding.database, finding.sql), finding)
+    lines = ["Fixes. Read the finding of each below before you run it."] if fixes else []
+    for (database, sql), finding in fixes.items():
+        place = f" in {database}" if database else ""
+        lines += ["", f"  -- {finding.severity.upper()}{place}: {finding.title}", f"  {sql}"]
+        if change := schema_change(sql, models):
+            lines.append(f"  -- With Prisma, {change}")
+    return "\n".join(map(printable, lines))
+
+
+def _abridged(findings: Sequence[Finding]) -> list[Finding]:
+    """Shorten the queries, and leave out the plans and the statements that the list of fixes has."""
+    queries = shorten_all([finding.query or "" for finding in findings])
+    return [replace(each, query=query, plan=None, sql=None) for each, query in zip(findings, queries, strict=True)]
 
 
 def format_findings(findings: Sequence[Finding]) -> str:

@@ -102,6 +102,15 @@ def test_queries_from_prismas_log_get_an_index(codepal, tmp_path):
     first = document("insights", "--url", f"file:{codepal}", "--queries", log, expect=1)["findings"][0]
     assert first["sql"] == 'CREATE INDEX "Session_userId_idx" ON "Session" ("userId");'
 
+    (tmp_path / "prisma/models").mkdir(parents=True)
+    (tmp_path / "prisma/schema.prisma").write_text('datasource db {\n  provider = "sqlite"\n}\n')
+    (tmp_path / "prisma/models/session.prisma").write_text('model Session {\n  user String @map("userId")\n}\n')
+    command = ("insights", "--url", f"file:{codepal}", "--queries", log)
+    text = matriarch(*command, expect=1, cwd=tmp_path)
+    assert text.index(first["sql"]) < text.index("@@index([user])") < text.index("[missing-index]")
+    assert first["plan"] not in text
+    assert first["plan"] in matriarch(*command, "--plans", expect=1)
+
 
 def test_control_characters_do_not_reach_the_terminal(tmp_path):
     name = "a\x1b[2J\x9b\u202e\nb"

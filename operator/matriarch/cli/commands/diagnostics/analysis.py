@@ -19,12 +19,15 @@ def insights(
         Path | None,
         typer.Option(metavar="FILE", help="SQLite only: statements or Prisma's query log, to plan but never run."),
     ] = None,
+    plans: Annotated[bool, typer.Option("--plans", help="Also show each finding's plan and whole query.")] = False,
 ) -> None:
     """Show what needs attention in a database, with evidence and fixes, and the statements that take the most time.
 
+    The fixes come first, with their `@@index` lines in a Prisma project.
     Exits with 1 if there is a warning or a critical finding.
     """
     from matriarch.cli import insights_output as out
+    from matriarch.cli.prisma_indexes import project_models
 
     if queries is not None and (target.name is not None or not modes.is_sqlite(target.require_url())):
         terminal.usage("--queries requires --url with a SQLite file. PostgreSQL records its own statements.")
@@ -39,7 +42,8 @@ def insights(
         source = open_source(target.require_url(), queries=read_queries(queries) if queries else ())
         report = out.read(source.report(), "Analyzing the database")
     ok = all(finding.severity == "info" for finding in report.findings)
-    out.show_report(to_document(report), out.format_report(report), report.remarks, ok=ok, as_json=target.as_json)
+    text = out.format_report(report, project_models(Path.cwd()), plans=plans)
+    out.show_report(to_document(report), text, report.remarks, ok=ok, as_json=target.as_json)
 
 
 def inspect(

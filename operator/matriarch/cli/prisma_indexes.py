@@ -1,0 +1,95 @@
+"""Translate index advice into changes to a Prisma schema, since Prisma drops an index that its schema lacks.
+
+The translation starts from a finding's SQL, so it works for both engines and for the monitors of earlier releases.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from matriarch.common.prisma_project import find_project
+from matriarch.insights.postgresql.plans import unquote
+from matriarch.sql.tokens import NAME
+
+_NAME = rf"(?:{NAME}|\w+)"
+_RELATION = rf"(?:(?P<schema>{_NAME})\.)?(?P<name>{_NAME})"
+_CREATE = re.compile(rf"CREATE INDEX (?:{_NAME} )?ON {_RELATION} (?:USING (?P<method>\w+) )?\((?P<keys>.*)")
+_DROP = re.compile(rf"DROP INDEX (?:CONCURRENTLY )?{_RELATION};")
+_KEY = rf"({_NAME})(?: (DESC|(?:{_NAME}\.)?\w+_ops))?"
+_OPTIONS = {"": "", "DESC": "(sort: Desc)", "jsonb_path_ops": "(ops: JsonbPathOps)"}
+_METHODS = {None: "", "gin": ", type: Gin"}
+_MAX_NAME_LENGTH = 63
+
+
+@dataclass(frozen=True, slots=True)
+class PrismaModel:
+    name: str
+    schema: str | None
+    table: str
+    fields: dict[str, str]  # by column
+    indexes: dict[str, str]  # the `@@index` lines, by the name of the index
+
+
+def project_models(start: Path) -> list[PrismaModel]:
+    """Return the models of the Prisma project around `start`, if there is one."""
+    if (project := find_project(start)) is None:
+        return []
+    models = []
+    for pattern in ("*.prisma", "*/*.prisma", "*/*/*.prisma"):
+        for path in sorted(project.schema_folder.glob(pattern)):
+            with suppress(OSError):
+                models += parse_models(path.read_text("utf-8-sig", errors="replace"))
+    return models
+
+
+def parse_models(schema: str) -> list[PrismaModel]:
+    without_comments = re.sub(r'("(?:[^"\\\n]|\\.)*")|//.*', r"\1", schema)
+    return [_model(*found) for found in re.findall(r"(?ms)^\s*model\s+(\w+)\s*\{(.*?)^\s*\}", without_comments)]
+
+
+def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
+    """Describe the change that matches `sql`. Return None unless it creates or drops an index of one of the models."""
+    if (statement := _CREATE.search(sql) or _DROP.fullmatch(sql)) is None:
+        return None
+    schema, name = unquote(statement["schema"] or ""), unquote(statement["name"])
+    for model in (each for each in models if each.schema in (None, schema)):
+        if statement.re is _DROP and name in model.indexes:
+            return f"remove from model {model.name}: {model.indexes[name]}"
+        if statement.re is _CREATE and name == model.table:
+            line = _index_line(model, statement["method"], statement["keys"])
+            return f"add to model {model.name}: {line}" if line else "add this statement to a migration by hand"
+    return None
+
+
+def _index_line(model: PrismaModel, method: str | None, keys: str) -> str | None:
+    """Return None for an expression, a predicate, an order of NULLs, or a column that the model lacks."""
+    if method not in _METHODS or not re.fullmatch(rf"{_KEY}(?:, {_KEY})*\);", keys):
+        return None
+    fields = []
+    for column, qualified_option in re.findall(_KEY, keys):
+        if (field := model.fields.get(unquote(column))) is None:
+            return None
+        option = qualified_option.rpartition(".")[2]
+        fields.append(field + _OPTIONS.get(option, f'(ops: raw("{option}"))'))
+    return f"@@index([{', '.join(fields)}]{_METHODS[method]})"
+
+
+def _model(name: str, body: str) -> PrismaModel:
+    table = _argument("@@map", body) or name
+    columns = {field: _argument("@map", rest) or field for field, rest in re.findall(r"(?m)^\s*(\w+)[ \t]+(.*)", body)}
+    indexes = {}
+    for line, listed in re.findall(r"(@@index\(.*?\[(.*?)\].*\))", body):
+        keys = (columns.get(field, field) for field in re.findall(r"(\w+)(?:\(.*?\))?", listed))
+        given = re.search(r'\b(?:map|name):\s*"(.*?)"', line)
+        indexes[given[1] if given else "_".join([table, *keys])[: _MAX_NAME_LENGTH - len("_idx")] + "_idx"] = line
+    fields = {column: field for field, column in columns.items()}
+    return PrismaModel(name, _argument("@@schema", body), table, fields, indexes)
+
+
+def _argument(attribute: str, text: str) -> str | None:
+    found = re.search(rf'{attribute}\(\s*(?:name:\s*)?"(.*?)"', text)
+    return found[1] if found else None
