@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
-from playwright.async_api import Browser, expect
+from playwright.async_api import Browser
 
 from dev.browser import chromium
 from dev.host import DevError
@@ -13,8 +13,6 @@ from tests.apiserver.conftest import api_server, definitions, kubectl, world
 from tests.postgres.conftest import pg_rootfs
 
 __all__ = ["api_server", "definitions", "kubectl", "pg_rootfs", "world"]
-
-expect.set_options(timeout=30_000)
 
 
 @pytest.fixture

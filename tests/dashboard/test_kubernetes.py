@@ -21,7 +21,7 @@ from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
 from tests.apiserver.jobs.restores import FILE, restored, source, verified
 from tests.apiserver.web.replicas import Replicas, web, write_lease
-from tests.dashboard.tab import MARKUP, PAGES, Tab, open_tab
+from tests.dashboard.tab import MARKUP, Tab, open_tab
 
 __all__ = ["web"]
 
@@ -109,7 +109,9 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
     await source(world)
     await world.make("DatabaseCluster", "notes", sqlite_world.SPEC)
     await world.serve("notes", ready=1)
-    await report_primary(world, "orders-1", lost="orders-3")
+    await report_primary(world, "orders-1", lost="orders-3", endpoints={"write": MARKUP, "secret": "orders-app"})
+    file = {"claimName": "notes-1", "mountPath": "/var/lib/matriarch"}
+    await set_status(world, "DatabaseCluster", "notes", sqlite=file, endpoints={"secret": "notes-app"})
     await add_event(world, "failover", MARKUP, ago())
     await world.make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *"})
     drill = {"result": "Passed", "reason": "Passed", "message": MARKUP, "finishedAt": ago(hours=2), "rtoSeconds": 95}
@@ -117,20 +119,34 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
     await set_status(world, "BackupSchedule", "nightly", drills=[drill], nextRun=ago(hours=-5))
     await world.make("Migration", "shop", {"cluster": "orders", "source": {"configMap": {"name": "shop"}}})
     history = {"appliedCount": 7, "pendingCount": 1, "latest": "0007_orders", "pending": [MARKUP], "failed": ["0008_x"]}
-    await set_status(world, "Migration", "shop", history=history)
+    harmless = {"name": "0009_slug", "milliseconds": 12, "lock": "ACCESS EXCLUSIVE on orders"}
+    lossy = {"name": "0010_merge", "milliseconds": 4200, "lost": ["625 rows of orders"], "changed": ["3 rows of users"]}
+    await set_status(
+        world,
+        "Migration",
+        "shop",
+        history=history | {"warnings": ["See `matriarch migrate status`."]},
+        steps=[{"name": "Backup", "state": "done"}, {"name": "Rehearse", "state": "failed"}],
+        findings=[{"migration": "0010_merge", "kind": "Destructive", "message": MARKUP}],
+        rehearsal=[harmless, lossy, {"name": "0011_view", "milliseconds": 1, "notCompared": ["remote"]}],
+        deployed=[{"name": "0007_orders", "milliseconds": 40}],
+    )
 
     await tab.sign_in(token_for(world, "user", "get,list,create,patch"))
     await expect(tab.card("Clusters").get_by_role("link")).to_have_text(["orders", "notes"])  # the degraded one first
     await expect(tab.card("Clusters")).to_contain_text(MARKUP)
-    await tab.audit("fleet")
     await tab.page.get_by_role("link", name="orders").click()
-    for name in PAGES:
-        await tab.open(name)
+    async for name in tab.every_page():
         # No monitor runs here, so the pages that need one show their error state.
         await expect(tab.page.locator("main")).to_contain_text(
             "Retry now" if name in ("findings", "activity", "queries", "tables", "forecasts") else MARKUP
         )
         await tab.audit(name)
+    await tab.page.get_by_role("link", name="orders").click()
+    await tab.open("migrations")
+    rehearsed = tab.page.get_by_role("group", name="Rehearsal").locator("tbody")
+    await expect(rehearsed).to_contain_text([harmless["lock"], "Lost 625 rows of orders", "Not compared remote"])
+    await expect(rehearsed.filter(has_text="Nothing lost")).to_have_count(1)
     await tab.open("backups")
     await expect(tab.card("Restore drills")).to_contain_text("1 min 35 s")
 
@@ -142,6 +158,11 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
     await expect(tab.button("Switch over")).to_have_count(0)
     await tab.loaded()
     await tab.audit("sqlite")
+    await tab.open("connect")
+    await expect(tab.page.locator(".code")).to_contain_text(
+        re.compile("name: notes-app.*claimName: notes-1", re.DOTALL)
+    )
+    await tab.audit("sqlite-connect")
 
 
 async def test_a_stale_status_shows_the_primary_of_the_lease(world: World, tab: Tab) -> None:

@@ -150,13 +150,18 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
         async with open_tab(browser, address) as tab:
             await tab.page.goto(address)
             await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
-            for name in ("activity", "queries", "migrations", "backups"):
+            for name in ("activity", "queries", "migrations"):
                 await tab.open(name)
                 await expect(tab.page.locator(".empty")).to_be_visible()
                 await expect(tab.button("Retry now")).to_have_count(0)
+            async for name in tab.every_page():
+                await expect(tab.page.locator(".failure"), name).to_have_count(0)
+            await tab.open("connect")
+            await expect(tab.page.locator(".code code")).to_have_text(f"file:{tmp_path}/notes.db")
             await tab.open("tables")
             await expect(tab.card("Tables")).to_contain_text("notes")
             await tab.open("backups")
+            await expect(tab.card("Backups")).to_contain_text("Complete")  # the first one is taken at the start
             for action, confirm in (("Back up", "Start backup"), ("Restore to a copy", "Start restore")):
                 await tab.button(action).click()
                 if confirm == "Start restore":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 from dataclasses import dataclass
@@ -110,3 +111,14 @@ def events(cluster: Cluster, reason: str) -> list[str]:
     uid = (cluster.get() or {})["metadata"]["uid"]
     found = cluster.kubectl.list("event", cluster.namespace)
     return [e["message"] for e in found if e["reason"] == reason and e["involvedObject"].get("uid") == uid]
+
+
+def lose_instances(cluster: Cluster, *instances: str) -> None:
+    """Delete Pods and their volumes. The processes are stopped first, so that a primary cannot switch over."""
+    found = [process for name in instances for process in pod_processes(cluster.pod(name)["metadata"]["uid"])]
+    for process in found:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process.pid, signal.SIGSTOP)
+    here = ("-n", cluster.namespace)
+    cluster.kubectl.run("delete", "pvc", *instances, *here, "--wait=false")
+    cluster.kubectl.run("delete", "pod", *instances, *here, "--grace-period=0", "--force")

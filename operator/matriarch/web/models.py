@@ -122,6 +122,32 @@ class Health(TypedDict):
     conditions: list[ConditionSummary]
 
 
+class StatementFinding(TypedDict):
+    migration: str
+    kind: Annotated[str, "Such as `Destructive`, `Locking` or `NotAtomic`."]
+    message: str
+
+
+class MigrationTiming(TypedDict):
+    name: str
+    milliseconds: int
+
+
+class RehearsedMigration(MigrationTiming):
+    lock: Annotated[str | None, "The strongest lock held on an existing table, and that table."]
+    lost: Annotated[list[str], "The data and objects that the restored copy lost."]
+    changed: Annotated[list[str], "The other rows whose values changed, by table."]
+    notCompared: Annotated[list[str], "The tables that could not be read."]
+
+
+class MigrationRun(TypedDict):
+    steps: list[Step]
+    findings: list[StatementFinding]
+    warnings: list[str]
+    rehearsal: Annotated[list[RehearsedMigration], "Of many, those that lost data and the slowest."]
+    deployed: Annotated[list[MigrationTiming], "Of many, the slowest."]
+
+
 class Migration(TypedDict):
     name: Annotated[str, "The name of the Migration resource."]
     upToDate: bool
@@ -139,6 +165,7 @@ class Migration(TypedDict):
     missing: Names
     outOfOrder: Names
     invalidIndexes: Names
+    run: Annotated[MigrationRun | None, "The current or latest run. `matriarch serve` has none."]
 
 
 class Migrations(TypedDict):
@@ -292,12 +319,22 @@ class Storage(TypedDict):
     freeBytes: int | None
 
 
+class Connection(TypedDict):
+    """What an application's Pod refers to. It never holds credentials."""
+
+    secret: Annotated[str | None, "The name of the Secret with the application's URL."]
+    database: str | None
+    claim: Annotated[str | None, "The PersistentVolumeClaim with the SQLite file."]
+    mountPath: str | None
+
+
 class Overview(TypedDict):
     summary: ClusterSummary
     conditions: list[Condition]
     replication: Replication
     storage: Storage
     endpoints: Annotated[dict[str, str], "Host names by purpose, such as `write` and `read`."]
+    connection: Annotated[Connection | None, "Set in Kubernetes."]
 
 
 class Check(TypedDict):

@@ -78,10 +78,6 @@ def backup(
 
 def restore(obj: Object) -> models.Restore:
     status, metadata, spec = records.status(obj), obj["metadata"], obj["spec"]
-    steps: list[models.Step] = [
-        {"name": step["name"], "state": step["state"], "message": step.get("message")}
-        for step in status.get("steps") or ()
-    ]
     return {
         "backupId": status.get("backupName"),
         "backup": (spec["source"].get("backup") or {}).get("name"),
@@ -95,7 +91,7 @@ def restore(obj: Object) -> models.Restore:
         "started": status.get("startedAt"),
         "completed": status.get("finishedAt"),
         "safetyBackup": status.get("safetyBackup"),
-        "steps": steps,
+        "steps": _steps(status),
         "progress": _progress(status),
         "watch": address(obj),
     }
@@ -194,7 +190,35 @@ def _migration(obj: Object) -> models.Migration:
         "missing": history.get("missing") or [],
         "outOfOrder": history.get("outOfOrder") or [],
         "invalidIndexes": status.get("invalidIndexes") or [],
+        "run": {
+            "steps": _steps(status),
+            "findings": [
+                {"migration": each["migration"], "kind": each["kind"], "message": each["message"]}
+                for each in status.get("findings") or ()
+            ],
+            "warnings": history.get("warnings") or [],
+            "rehearsal": [_rehearsed(each) for each in status.get("rehearsal") or ()],
+            "deployed": [
+                {"name": each["name"], "milliseconds": each["milliseconds"]} for each in status.get("deployed") or ()
+            ],
+        },
     }
+
+
+def _rehearsed(timing: Mapping[str, Any]) -> models.RehearsedMigration:
+    return {
+        "name": timing["name"],
+        "milliseconds": timing["milliseconds"],
+        "lock": timing.get("lock"),
+        "lost": timing.get("lost") or [],
+        "changed": timing.get("changed") or [],
+        "notCompared": timing.get("notCompared") or [],
+    }
+
+
+def _steps(status: Mapping[str, Any]) -> list[models.Step]:
+    steps = status.get("steps") or ()
+    return [{"name": step["name"], "state": step["state"], "message": step.get("message")} for step in steps]
 
 
 def occurrence(at: models.Time | None, now: datetime) -> models.Occurrence | None:

@@ -58,6 +58,7 @@ class MockMonitor:
         self.requests.append({**request.headers, "scheme": request.scheme})
         documents = {"/v1/report": self.report, "/v1/history": History(10.0, (MetricPoint(1.0, "orders-1", 3),))}
         documents["/v1/forecast"] = Forecasts(1.0)
+        documents["/v1/inspect/tables"] = Inspection("tables", ("table", "sizeBytes"), (("salary", 8192),))
         text = {"query": QUERY, "summary": QUERY}
         documents["/v1/activity"] = Activity(1.0, (RunningStatement(7, "orders-2", "7-a", **text),))
         documents["/v1/queries"] = QueryList(1.0, 60.0, (ListedQuery("7", "app", 1, 2.0, 2.0, 1.0, 1.0, **text),))

@@ -5,16 +5,18 @@ Docker and kind are stand-ins that hand out kubebox's kubeconfig, so their own b
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
 
-from dev import images, install
+from dev import dashboard, images, install
 from dev.cluster import Ground, Nodes
 from dev.demo import NAMESPACE
 from dev.host import run
 from dev.kubectl import Kubectl, holds, wait
 from dev.product import Cluster
+from tests.dashboard.tab import visit_every_page
 from tests.e2e.laptop import DOCKER, KIND, Laptop, laptop_for
 
 
@@ -48,12 +50,19 @@ def test_the_laptop_has_no_root_and_reaches_only_the_api_server(laptop: Laptop, 
     assert "buildah" not in without_docker.stdout
 
 
+@pytest.mark.timeout(900)
 def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -> None:
     make(laptop, "demo", "CLUSTER=existing", timeout=570)
 
     assert [holds(r, "Complete") for r in kubectl.list("restore", NAMESPACE) if "undo" in r["spec"]] == [True]
     assert holds(kubectl.get("restore", "orders-copy", NAMESPACE), "Complete")
     assert Cluster(kubectl, NAMESPACE, "orders-copy").database().value("SELECT count(*) FROM outage_writes") >= 400
+
+    orders = Cluster(kubectl, NAMESPACE, "orders")
+    pages = asyncio.run(visit_every_page(dashboard.url(orders), dashboard.create_token(orders, "admin"), "demo"))
+    assert kubectl.need("migration", "codepal", NAMESPACE)["status"]["rehearsal"][0]["lock"] in pages["migrations"]
+    assert "Backup/" in pages["events"]
+    assert "orders-app" in pages["connect"]
 
     # A resource outside the demo still needs the operator.
     Cluster(kubectl, "default", "other").apply(instances=1, hibernate=True)

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import signal
 import subprocess
 import sys
 
 import pytest
 
 from bench.availability.faults import Nodes
-from bench.common.processes import pod_processes
 from dev.kubectl import Kubectl, wait
 from dev.product import Cluster
-from tests.e2e.inside import Inside, condition_of, wait_condition
+from tests.e2e.inside import Inside, condition_of, lose_instances, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -40,17 +37,6 @@ def _until_done(cluster: Cluster, instance: str) -> str:
     return wait(f"{instance} to take over by force", seen, timeout=60, show=cluster.describe)
 
 
-def _lose(cluster: Cluster, *instances: str) -> None:
-    """Pods and volumes at once, without a chance to hand over: a primary that is told to end would take it."""
-    found = [process for name in instances for process in pod_processes(cluster.pod(name)["metadata"]["uid"])]
-    for process in found:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(process.pid, signal.SIGSTOP)
-    here = ("-n", cluster.namespace)
-    cluster.kubectl.run("delete", "pvc", *instances, *here, "--wait=false")
-    cluster.kubectl.run("delete", "pod", *instances, *here, "--grace-period=0", "--force")
-
-
 @pytest.mark.parametrize(
     "comes_back",
     [pytest.param(False, id="for-good"), pytest.param(True, id="comes-back")],
@@ -74,7 +60,7 @@ def test_two_instances_of_which_one_led_alone_and_is_lost(
         if comes_back:
             nodes.cut(at)  # there it leads on, and nobody can tell it
         else:
-            _lose(pair, lost)
+            lose_instances(pair, lost)
         nodes.heal(away)
         stalled = wait_condition(pair, "Ready", "PrimaryMissing", timeout=180)
         assert f"`matriarch promote pair {left} --force`" in stalled["message"]
@@ -102,7 +88,7 @@ def test_a_lost_quorum_and_clients_that_wait_for_the_next(kubectl: Kubectl, name
     first = trio.primary
     left, other = sorted(set(trio.instances()) - {first})
     trio.database().execute("CREATE TABLE kept (what text); INSERT INTO kept VALUES ('before')")
-    _lose(trio, first, other)
+    lose_instances(trio, first, other)
     wait_condition(trio, "Ready", "QuorumLost", timeout=120)
     _until_done(trio, left)
     trio.wait_primary(left, timeout=180)

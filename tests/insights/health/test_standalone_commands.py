@@ -108,8 +108,8 @@ def test_queries_from_prismas_log_get_an_index(codepal, tmp_path):
     command = ("insights", "--url", f"file:{codepal}", "--queries", log)
     text = matriarch(*command, expect=1, cwd=tmp_path)
     assert text.index(first["sql"]) < text.index("@@index([user])") < text.index("[missing-index]")
-    assert first["plan"] not in text
-    assert first["plan"] in matriarch(*command, "--plans", expect=1)
+    assert "SCAN main.Session" not in text
+    assert "SCAN main.Session" in matriarch(*command, "--plans", expect=1)
 
 
 def test_control_characters_do_not_reach_the_terminal(tmp_path):

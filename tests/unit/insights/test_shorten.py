@@ -35,9 +35,9 @@ def select(table, rest, columns=COLUMNS):
         ),
         (
             (
-                "SELECT e.id, (SELECT max(x) FROM y WHERE y.id = e.id) FROM entries e LEFT JOIN feeds f ON f.id=e.feed_id "
-                "LEFT JOIN categories c ON c.id=f.category_id WHERE e.user_id = $1 AND e.starred is true "
-                "ORDER BY e.published_at DESC, e.id DESC LIMIT $2 OFFSET $3"
+                "SELECT e.id, (SELECT max(x) FROM y WHERE y.id = e.id) FROM entries e LEFT JOIN feeds f "
+                "ON f.id=e.feed_id LEFT JOIN categories c ON c.id=f.category_id WHERE e.user_id = $1 "
+                "AND e.starred is true ORDER BY e.published_at DESC, e.id DESC LIMIT $2 OFFSET $3"
             ),
             "SELECT … FROM entries e … WHERE user_id = $1 AND starred is true …",
         ),

@@ -56,6 +56,7 @@ def overview(name: str, database: Database, result: Probe | MatriarchError, back
         },
         "storage": probe.storage,
         "endpoints": {"write": database.address},
+        "connection": None,
     }
 
 

@@ -164,4 +164,5 @@ def migration(name: str, plan: Plan, now: datetime) -> models.Migration:
         "missing": list(plan.names("Missing")),
         "outOfOrder": [each.name for each in plan.migrations if each.out_of_order],
         "invalidIndexes": list(plan.invalid_indexes),
+        "run": None,
     }

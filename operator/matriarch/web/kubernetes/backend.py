@@ -28,9 +28,10 @@ from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.callers import bearer, token_namespace
 from matriarch.web.errors import Unauthorized
 from matriarch.web.kubernetes import activity, backups, clusters, events, lookup, operations, recovery
-from matriarch.web.kubernetes.monitors import MonitorReader, Monitors, query_text_access
+from matriarch.web.kubernetes.monitors import MonitorReader, Monitors, from_any_instance, query_text_access
 from matriarch.web.requests import ResourceRequest
 
+T = TypeVar("T")
 WithText = TypeVar("WithText", Report, QueryList)
 
 MANAGER = "matriarch-web"
@@ -195,10 +196,10 @@ class KubernetesBackend:
             return operations.describe(await lookup.get_owner(kube, cluster, request.instance), request)
 
     async def history(self, selection: Selection, seconds: int) -> History:
-        return await self.monitors.read(History, await self._get_cluster(selection), f"/v1/history?seconds={seconds}")
+        return await self._read(History, selection, f"/v1/history?seconds={seconds}")
 
     async def forecasts(self, selection: Selection) -> Forecasts:
-        return await self.monitors.read(Forecasts, await self._get_cluster(selection), FORECAST_PATH)
+        return await self._read(Forecasts, selection, FORECAST_PATH)
 
     async def report(self, selection: Selection) -> Report:
         return await self._read_with_query_text(Report, selection, "/v1/report")
@@ -217,17 +218,21 @@ class KubernetesBackend:
             return await activity.cancel(kube, self.monitors, cluster, statement_id)
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
-        return await self.monitors.read(Inspection, await self._get_cluster(selection), f"/v1/inspect/{topic}")
+        return await self._read(Inspection, selection, f"/v1/inspect/{topic}")
+
+    async def _read(self, kind: type[T], selection: Selection, path: str) -> T:
+        cluster = await self._get_cluster(selection)
+        return await from_any_instance(cluster, lambda name: self.monitors.read(kind, cluster, path, None, name))
 
     async def _read_with_query_text(self, kind: type[WithText], selection: Selection, path: str) -> WithText:
-        """Read from the primary's monitor, with query text only if the caller may see it."""
+        """Read from a monitor, with query text only if the caller may see it."""
         async with self._client() as kube:
             cluster = await lookup.get_current_cluster(kube, *await self._resolve(kube, selection))
-            access, primary = None, clusters.leader(cluster)
+            owner, access = cluster, None
             with suppress(Forbidden):
-                cluster = await lookup.get_owner(kube, cluster, primary)
-                access = await query_text_access(kube, cluster)
-        document = await self.monitors.read(kind, cluster, path, access, primary)
+                owner = await lookup.get_owner(kube, cluster, next(iter(clusters.monitored_instances(cluster)), None))
+                access = await query_text_access(kube, owner)
+        document = await from_any_instance(cluster, lambda name: self.monitors.read(kind, owner, path, access, name))
         return document if access else document.without_query_text()
 
     @asynccontextmanager

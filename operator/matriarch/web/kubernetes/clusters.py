@@ -20,6 +20,29 @@ def leader(cluster: Object) -> str | None:
     return name
 
 
+def monitored_instances(cluster: Object) -> list[str]:
+    """Return the instances whose monitors speak for the cluster, in the order in which to try them.
+
+    That is the primary alone while it is reachable. Otherwise any instance will do: each has the history of all.
+    """
+    primary, delayed = leader(cluster), instances_in(cluster, "delayed")
+    found = [node for node in nodes(cluster) if node["state"] != "hibernated"]
+    if primary and not any(node["name"] == primary and node["state"] == "unreachable" for node in found):
+        return [primary]
+
+    def rank(node: models.Node) -> tuple[bool, ...]:
+        state = node["state"]
+        return (
+            state == "unreachable",
+            state != "running",
+            node["name"] != primary,
+            not node["lsn"],
+            node["name"] in delayed,
+        )
+
+    return [node["name"] for node in sorted(found, key=rank)]
+
+
 def instances_in(cluster: Object, part: str) -> set[str]:
     """Return the instances that `spec.replication.<part>` lists."""
     return {each["instance"] for each in (cluster["spec"].get("replication") or {}).get(part) or ()}
@@ -169,4 +192,10 @@ def overview(cluster: Object) -> models.Overview:
             "freeBytes": file.get("freeBytes"),
         },
         "endpoints": {key: host for key, host in (status.get("endpoints") or {}).items() if key != "secret"},
+        "connection": {
+            "secret": (status.get("endpoints") or {}).get("secret"),
+            "database": (status.get("effective") or {}).get("database"),
+            "claim": file.get("claimName"),
+            "mountPath": file.get("mountPath"),
+        },
     }

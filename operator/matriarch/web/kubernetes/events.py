@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden
+from matriarch.kube.kinds import GROUP, KINDS
 from matriarch.resources import names
 from matriarch.web import models
 
-_RELATED_KINDS = frozenset({"Backup", "BackupSchedule", "Restore", "Migration"})
+_RELATED_KINDS = frozenset(name for name, kind in KINDS.items() if kind.group == GROUP) - {"DatabaseCluster"}
 
 
 async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> models.Events:
@@ -22,14 +24,15 @@ async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> m
         is_candidate = summary["object"] in subjects or event["involvedObject"].get("kind") in _RELATED_KINDS
         return {"summary": summary} if is_candidate else None
 
-    def keep_name(resource: Object) -> Object | None:
-        spec = resource["spec"]
-        return {"name": resource["metadata"]["name"]} if spec.get("target", spec).get("cluster") == cluster else None
+    def keep_name(kind: str, resource: Object) -> Object | None:
+        spec = resource["spec"]["target"] if kind == "Restore" else resource["spec"]
+        return {"name": resource["metadata"]["name"]} if spec["cluster"] == cluster else None
 
     events = [each["summary"] for each in await kube.list("Event", namespace, keep=keep_event)]
     for kind in _RELATED_KINDS & {event["object"].partition("/")[0] for event in events}:
         with suppress(Forbidden):
-            subjects |= {f"{kind}/{each['name']}" for each in await kube.list(kind, namespace, keep=keep_name)}
+            related = await kube.list(kind, namespace, keep=partial(keep_name, kind))
+            subjects |= {f"{kind}/{each['name']}" for each in related}
     own = [event for event in events if event["object"] in subjects]
     return {"events": sorted(own, key=lambda event: event["time"] or "", reverse=True)[:limit]}
 

@@ -11,6 +11,7 @@ import asyncio
 import ipaddress
 import json
 import ssl
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
@@ -62,6 +63,20 @@ class MonitorReader(Protocol):
         instance: str | None = None,
     ) -> T:
         """Return the document at `path` of an instance's monitor, by default the primary's. Raises MatriarchError."""
+
+
+async def from_any_instance(cluster: Object, read: Callable[[str], Awaitable[T]]) -> T:
+    """Return `read(instance)` for the primary or, during an outage, for the first instance that answers."""
+    errors = []
+    for instance in clusters.monitored_instances(cluster):
+        try:
+            return await read(instance)
+        except Unavailable as error:
+            errors.append(error)
+    if errors and clusters.leader(cluster):
+        raise errors[0]
+    message = f"{cluster['metadata']['name']} has no primary, and no other instance answers."
+    raise Unavailable(f"{message} {errors[0]}" if errors else message, reason="NoPrimary")
 
 
 def pod_host(address: str, *, allow_loopback: bool = False) -> str | None:

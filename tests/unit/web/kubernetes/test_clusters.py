@@ -133,3 +133,18 @@ def test_a_node_of_a_sharded_cluster_is_found_in_its_member() -> None:
         operations.find_member(parent, "orders-s2-1")
     assert clusters.summary(parent)["instances"] == 4
     assert [m["cluster"] for m in clusters.replication(parent)["topology"]["members"]] == ["orders-co", "orders-s1"]
+
+
+@pytest.mark.parametrize(
+    ("primary", "states", "expected"),
+    [
+        ("orders-2", "running running running running", [2]),
+        (None, "unreachable waiting running running", [3, 4, 2, 1]),
+        ("orders-2", "running unreachable unreachable running", [1, 4, 2, 3]),
+        (None, "hibernated hibernated", []),
+    ],
+)
+def test_the_order_in_which_monitors_are_asked(primary: str | None, states: str, expected: list[int]) -> None:
+    instances = [{"name": f"orders-{n}", "state": state} for n, state in enumerate(states.split(), 1)]
+    found = clusters.monitored_instances(cluster(primary=primary, instanceStatuses=instances))
+    assert found == [f"orders-{n}" for n in expected]

@@ -15,6 +15,7 @@ import { clusterLink, fleetLink } from "./core/router.js";
 import { theme, token } from "./core/session.js";
 import { activityPage } from "./pages/activity.js";
 import { backupsPage } from "./pages/backups.js";
+import { connectPage } from "./pages/connect.js";
 import { eventsPage } from "./pages/events.js";
 import { findingsPage } from "./pages/findings.js";
 import { fleetPage } from "./pages/fleet.js";
@@ -36,7 +37,9 @@ const CLUSTER_PAGES = new Map([
   ["backups", backupsPage],
   ["migrations", migrationsPage],
   ["events", eventsPage],
+  ["connect", connectPage],
 ]);
+const INSTANCE_PAGES = ["findings", "queries", "tables", "forecasts"]; // normally read from the primary
 const NEXT_THEME = { system: "light", light: "dark", dark: "system" };
 
 export function pageTitle({ page, cluster }) {
@@ -99,8 +102,18 @@ function clusterContent({ cluster, page, params }, session) {
       .filter(Boolean)
       .join(" · "),
     actions: summary && actions.map((action) => action && actionButton(action, context)),
-    body: withData(resource, "this cluster", () => drawPage(context)),
+    body: withData(resource, "this cluster", () => [
+      INSTANCE_PAGES.includes(page) && outageNotice(resource.data),
+      drawPage(context),
+    ]),
   };
+}
+
+function outageNotice({ summary, replication: { primary, nodes } }) {
+  const hasPrimary = nodes.some(({ name, state }) => name === primary && state !== "unreachable");
+  if (hasPrimary || nodes.length < 2 || summary.phase === "Hibernated") return null;
+  const limits = "It has the history of all instances, but only its own scan counts and no vacuum statistics.";
+  return notice("warning", "There is no primary.", `This page is read from a replica. ${limits}`);
 }
 
 function staleNotice(stale) {

@@ -37,6 +37,11 @@ export function codeBlock(name, text, content = text) {
   );
 }
 
+/** The command `matriarch VERB` for a cluster. */
+export function commandBlock(verb, { name, namespace }, ...options) {
+  return codeBlock(`${verb} command`, ["matriarch", verb, name, "-n", namespace, ...options].join(" "));
+}
+
 export function sqlBlock(name, sql) {
   return codeBlock(name, sql, highlightSql(sql));
 }

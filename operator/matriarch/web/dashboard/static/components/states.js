@@ -28,7 +28,11 @@ export function loading(subject) {
   return h("div.skeleton", { role: "status", "aria-label": `Loading ${subject}` }, h("div"), h("div"), h("div"));
 }
 
-export function errorState({ status, message }, subject) {
+export function errorState(error, subject) {
+  return h("div.failure", explanation(error, subject));
+}
+
+function explanation({ status, message }, subject) {
   if (status === 403) return emptyState("lock", `You do not have permission to see ${subject}`, message);
   if (status === 404) return emptyState("info", "Not found", message);
   const retry = h("button.button", { onclick: refreshAll }, "Retry now");

@@ -4,6 +4,7 @@
 // focus, selection and scroll positions. Give a child a `key` if it can change its position among its siblings.
 
 const SVG = "http://www.w3.org/2000/svg";
+const PROSE = ["p", "div", "td", "dd"]; // in these elements, text between backticks is shown as code
 const described = new WeakMap(); // DOM node -> the description that it was last patched to
 
 /** Describe an element. `selector` is "tag.class.class". The attributes are optional; `on…` ones are event handlers. */
@@ -12,7 +13,13 @@ export function h(selector, ...rest) {
   const hasAttributes = rest[0]?.constructor === Object && !("tag" in rest[0]);
   const { key, ...attributes } = hasAttributes ? rest.shift() : {};
   attributes.class = [...classes, attributes.class].filter(Boolean).join(" ") || null;
-  return { tag, key, attributes, children: rest };
+  return { tag, key, attributes, children: PROSE.includes(tag) ? rest.map(withCodeSpans) : rest };
+}
+
+function withCodeSpans(child) {
+  if (Array.isArray(child)) return child.map(withCodeSpans);
+  if (typeof child !== "string") return child;
+  return child.split(/`([^`]+)`/).map((text, index) => (index % 2 ? h("code.inline", text) : text));
 }
 
 /** Make the children of `parent` match `children`. Null, undefined and false describe nothing. */

@@ -21,7 +21,7 @@ export async function request(path, body) {
       method: body ? "POST" : "GET",
       headers: {
         ...(token.get() && { Authorization: `Bearer ${token.get()}` }),
-        ...(body && { "Content-Type": "application/json" }),
+        ...(body && { "Content-Type": "application/json", Prefer: "respond-async" }),
       },
       body: body && JSON.stringify(body),
       signal: AbortSignal.timeout(TIMEOUT_MS),

@@ -4,6 +4,7 @@ import { actionButton } from "../actions/dialog.js";
 import { isRestorable, restoreToCopy } from "../actions/restore.js";
 import * as api from "../api.js";
 import { badge, card, notice, stateBadge, stats, table, time } from "../components/basics.js";
+import { commandBlock } from "../components/code.js";
 import { emptyState, withData } from "../components/states.js";
 import { timeline } from "../components/timeline.js";
 import { h } from "../core/dom.js";
@@ -27,7 +28,7 @@ const RESTORE_COLUMNS = [
 export function backupsPage(context) {
   const [recovery, list] = [api.recovery(context.cluster), api.backups(context.cluster)];
   const health = api.backupHealth(context.cluster).data;
-  const { drills = [], restores = [] } = recovery.data ?? {};
+  const { drills = [], restores = [], windows = [] } = recovery.data ?? {};
   return [
     health?.healthy === false && notice("warning", "Backups need attention.", health.message),
     withData(recovery, "the restorable range", (data) => [
@@ -47,7 +48,14 @@ export function backupsPage(context) {
         null,
         table({ label: "Restores", columns: RESTORE_COLUMNS, rows: restores, key: (r) => r.name }),
       ),
+    windows.length > 0 && context.overview.summary.engine === "postgresql" && undoCard(context.cluster),
   ];
+}
+
+function undoCard(cluster) {
+  const text = "List recent transactions, to revert one and keep all later writes. Nothing changes without `--apply`.";
+  const command = commandBlock("undo", cluster, "--since 1h");
+  return card("Undo a mistake", null, h("div.card-body.stack", h("p.prose", text), command));
 }
 
 function keyFigures({ newestBackupAt, schedules, drills: [drill], windows }) {

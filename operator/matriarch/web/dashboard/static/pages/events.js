@@ -2,6 +2,7 @@
 
 import * as api from "../api.js";
 import { badge, card, filterField, matchesFilter, segmented, table, time } from "../components/basics.js";
+import { commandBlock } from "../components/code.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
@@ -24,9 +25,18 @@ const COLUMNS = [
 export function eventsPage({ cluster, params, session }) {
   const retention =
     session.mode === "local" ? "Backups and restores appear here." : "Kubernetes keeps events for about an hour.";
-  return withData(api.events(cluster), "events", ({ events }) =>
-    events.length ? eventList(events, params) : h("div.card", emptyState("events", "No recent events", retention)),
-  );
+  return [
+    withData(api.events(cluster), "events", ({ events }) =>
+      events.length ? eventList(events, params) : h("div.card", emptyState("events", "No recent events", retention)),
+    ),
+    session.mode !== "local" && logsCard(cluster),
+  ];
+}
+
+function logsCard(cluster) {
+  const text = "Logs can contain SQL and data, so they are not shown here. This merges those of all Pods:";
+  const command = commandBlock("logs", cluster, "--since 1h --level warning");
+  return card("Logs", null, h("div.card-body.stack", h("p.prose", text), command));
 }
 
 function eventList(events, { type, filter }) {

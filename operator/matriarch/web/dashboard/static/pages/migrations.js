@@ -1,7 +1,7 @@
 // The state of each Migration of a cluster, as of its latest run.
 
 import * as api from "../api.js";
-import { badge, card, facts, time } from "../components/basics.js";
+import { badge, card, facts, stateBadge, table, time } from "../components/basics.js";
 import { part } from "../components/finding.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
@@ -16,6 +16,15 @@ const LISTS = [
   ["outOfOrder", "Out of order", "warning"],
   ["pending", "Pending", "info"],
 ];
+// The same for what a rehearsal observed.
+const EFFECTS = [
+  ["lost", "Lost", "critical"],
+  ["changed", "Changed", "info"],
+  ["notCompared", "Not compared", "warning"],
+];
+const DURATION = { title: "Duration", class: "numeric", cell: (m) => format.milliseconds(m.milliseconds) };
+const REHEARSAL_COLUMNS = [{ title: "Migration", class: "wide", cell: rehearsed }, DURATION];
+const DEPLOY_COLUMNS = [{ title: "Migration", class: "wide", cell: (m) => h("code", m.name) }, DURATION];
 
 export function migrationsPage({ cluster, session }) {
   const hint =
@@ -28,7 +37,7 @@ export function migrationsPage({ cluster, session }) {
 }
 
 function migrationCard(migration) {
-  const { name, upToDate, state, message, appliedCount, pendingCount, latest, checked, backup } = migration;
+  const { name, upToDate, state, message, appliedCount, pendingCount, latest, checked, backup, run } = migration;
   const lists = LISTS.filter(([field]) => migration[field].length);
   const tone = state === "Failed" ? "critical" : (lists[0]?.[2] ?? "info");
   return card(
@@ -44,16 +53,38 @@ function migrationCard(migration) {
         ["Backup before the deploy", backup],
         ["Checked", time(checked)],
       ]),
-      lists.map(([field, title, listTone]) =>
-        part(
-          title,
-          h(
-            "ul.names",
-            { class: listTone },
-            migration[field].map((entry) => h("li", h("code", entry))),
-          ),
-        ),
-      ),
+      lists.map(([field, title, listTone]) => entryList(title, listTone, migration[field], "code")),
+      run && runDetails(run),
     ),
+    run && timings("Rehearsal on a restored copy", REHEARSAL_COLUMNS, run.rehearsal),
+    run && timings("Deployed", DEPLOY_COLUMNS, run.deployed),
+  );
+}
+
+function runDetails({ steps, findings, warnings }) {
+  const statements = findings.map((each) => `${format.words(each.kind)} in ${each.migration}: ${each.message}`);
+  return [
+    steps.length > 0 && part("Steps", facts(steps.map(({ name, state }) => [format.words(name), stateBadge(state)]))),
+    entryList("Warnings", "warning", [...statements, ...warnings], "p"),
+  ];
+}
+
+function entryList(title, tone, entries, tag) {
+  const items = entries.map((entry) => h("li", h(tag, entry)));
+  return items.length > 0 && part(title, h("ul.names", { class: tone }, items));
+}
+
+function timings(label, columns, rows) {
+  return rows.length > 0 && [h("header", h("h3", label)), table({ label, columns, rows, key: ({ name }) => name })];
+}
+
+function rehearsed(migration) {
+  const { name, lock, lost, notCompared } = migration;
+  const effect = (tone, label, text) => h("p.row", badge(tone, label), " ", text);
+  return h(
+    "div.stack.part",
+    h("p.row", h("code", name), !lost.length && !notCompared.length && badge("good", "Nothing lost")),
+    EFFECTS.map(([field, label, tone]) => migration[field].map((text) => effect(tone, label, text))),
+    lock && effect("neutral", "Lock", lock),
   );
 }

@@ -79,20 +79,21 @@ function conditionList(conditions) {
 function keyFigures({ summary, replication, storage }, history) {
   const recent = history?.points.filter((point) => Date.now() / 1000 - point.time < 3 * history.stepSeconds + 60) ?? [];
   const primary = recent.findLast((point) => point.instance === summary.primary) ?? recent.at(-1) ?? {};
+  const traffic = summary.primary ? primary : {}; // a replica has the same size, but other clients
   const volumeBytes = primary.volumeBytes ?? storage.volumeBytes;
   const freeBytes = primary.volumeUsedBytes == null ? storage.freeBytes : volumeBytes - primary.volumeUsedBytes;
   const isPostgres = summary.engine === "postgresql";
   return stats([
     isPostgres && {
       label: "Throughput",
-      value: format.number(primary.transactionsPerSecond),
+      value: format.number(traffic.transactionsPerSecond),
       detail: "transactions/s on primary",
     },
     isPostgres && {
       label: "Connections",
-      value: format.number(primary.connections),
+      value: format.number(traffic.connections),
       detail: primary.maxConnections ? `of ${format.number(primary.maxConnections)} on primary` : "on primary",
-      tone: primary.connections > 0.8 * primary.maxConnections && "warning",
+      tone: traffic.connections > 0.8 * primary.maxConnections && "warning",
     },
     replication.nodes.length > 1 && {
       label: "Replication lag",

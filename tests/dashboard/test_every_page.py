@@ -1,0 +1,69 @@
+"""The visit that the end-to-end tests make, against a real API server and a mock monitor."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from dev.host import PROJECT
+from matriarch.kube.kinds import GROUP, KINDS
+from tests.apiserver.web.routes import INSIGHTS, QUERY, Api, api, bind, instances
+from tests.dashboard.tab import visit_every_page
+
+__all__ = ["api"]
+
+
+async def visit(api: Api, label: str) -> dict[str, str]:
+    link = f"http://127.0.0.1:{api.client.port}/#/clusters/{api.world.namespace}/orders/overview"
+    return await visit_every_page(link, api.tokens["reader"], label, timeout=2)
+
+
+async def test_every_page_opens_beside_all_samples_and_their_events(api: Api) -> None:
+    world = api.world
+    await bind(world, {"name": "reader", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
+    files = sorted((PROJECT / "manifests/samples").glob("*.yaml"))
+    samples = [each for file in files for each in yaml.safe_load_all(file.read_text()) if each]
+    specs = [(each["kind"], each["spec"]) for each in samples if each["apiVersion"].startswith(GROUP)]
+    specs.append(("Backup", {"cluster": "orders", "target": "primary"}))  # as a Migration creates it
+    for number, (kind, spec) in enumerate(specs):
+        metadata = {"name": f"sample-{number}", "namespace": world.namespace}
+        if kind == "DatabaseCluster":
+            spec.pop("primary", None)
+            spec.pop("replication", None)  # both name instances
+        elif "cluster" in spec and "cluster" not in spec.get("source", {}):
+            spec["cluster"] = "orders"
+        await world.make(kind, metadata["name"], spec)
+        await world.kube.create({"kind": "Event", "metadata": metadata, "involvedObject": {"kind": kind, **metadata}})
+
+    pages = await visit(api, "samples")
+
+    kinds = [name for name, kind in KINDS.items() if kind.group == GROUP]
+    assert [kind for kind in kinds if f"{kind}/sample-" not in pages["events"]] == ["DatabaseCluster"]
+
+
+async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> None:
+    # orders-3 is asked first, but has lost its Pod. Only orders-1 has a certificate for query text.
+    survivor = {**instances()[0], "role": "replica", "ready": False}
+    gone = [{"name": "orders-3", "state": "running", "lsn": "0/1"}, {"name": "orders-2", "state": "unreachable"}]
+    since, until = "2026-03-01T02:00:09Z", "2026-03-03T05:00:09Z"
+    await api.set_status(
+        primary=None,
+        instanceStatuses=[survivor, *gone],
+        conditions=[{"type": "Available", "status": "False", "reason": "QuorumLost", "lastTransitionTime": until}],
+        recoveryWindow={"store": "offsite", "place": "s3://backups", "since": since, "until": until},
+        endpoints={"write": "orders-rw.shop.svc", "read": "orders-ro.shop.svc", "secret": "orders-app"},
+    )
+
+    pages = await visit(api, "outage")
+
+    assert QUERY in pages["queries"]
+    assert "salary" in pages["tables"]
+    assert "no primary" in pages["tables"]
+    assert "2 d 3 h" in pages["backups"]
+    assert "--replica" in pages["connect"]
+    assert (await api.call("viewer", INSIGHTS))[1]["hasQueryText"] is False
+
+    await api.set_status(instanceStatuses=gone)
+    assert await api.refusal("viewer", INSIGHTS) == (502, "NoPrimary")
+    with pytest.raises(AssertionError, match="overview"):
+        await visit(api, "no-instance")
