@@ -10,7 +10,8 @@ from matriarch.common.database_url import sqlite_path
 from matriarch.common.jsonclass import decode, encode
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
-from matriarch.migrations.rehearsal import Rehearsal, rehearse, restored_copy
+from matriarch.migrations.rehearsal import Rehearsal, rehearse
+from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.migrations.source import read_migrations
 from matriarch.sql.server import Server
 from tests.migrations.project import Project
@@ -33,9 +34,9 @@ def back_up_and_rehearse(project: Project) -> Rehearsal:
                 store=store, servers=[server], prefer="any", key=KEY, task=BackupTask(databases=(name,))
             )
             made, _ = await postgresql_backup.backup(request)
-        copy = restored_copy(store, (KEY,), made.body.name, database=name, role="app", scratch=scratch)
-        async with copy as url, open_database(url) as database:
-            return await rehearse(database, read_migrations(project.migrations))
+        restored = restored_copy(store, (KEY,), made.body.name, CopyOptions(database=name, role="app", scratch=scratch))
+        async with restored as copy, open_database(copy.url) as database:
+            return await rehearse(database, read_migrations(project.migrations), original_url=copy.original_url)
 
     rehearsal = asyncio.run(run())
     assert list(scratch.iterdir()) == []

@@ -23,7 +23,7 @@ from matriarch.common import pki
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations import command_tool, job_handlers
-from matriarch.migrations.restored_copy import restored_copy
+from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.temporary_login import TOOL_LOGIN, create_tool_login, drop_login
 from matriarch.sql.server import Server
@@ -95,8 +95,9 @@ class Pod:
         task = MigrateTask(action="deploy", options=OPTIONS)
         return (await self._with_tool(job_handlers.run_migrate(None, task), command, variables)).ok
 
-    async def rehearse(self, url, *command, **variables):
-        return (await self._with_tool(command_tool.rehearse(url, OPTIONS), command, variables)).failure is None
+    async def rehearse(self, copy, *command, **variables):
+        rehearsal = command_tool.rehearse(copy, OPTIONS.image, lambda: command_tool.run(copy.url, OPTIONS))
+        return (await self._with_tool(rehearsal, command, variables)).failure is None
 
     async def _with_tool(self, handler, command, variables):
         exchange = self.folder / "exchange"
@@ -120,7 +121,7 @@ class Pod:
         store, source = local(self.folder / "store"), Server.from_url(f"{self.server.url()}&port={self.server.port}")
         task = BackupTask(databases=("app",))
         made, _ = await backup(BackupRequest(store=store, servers=[source], prefer="any", key=KEY, task=task))
-        return restored_copy(store, (KEY,), made.body.name, database="app", role="app", loopback=True)
+        return restored_copy(store, (KEY,), made.body.name, CopyOptions(role="app", loopback=True, in_pod=True))
 
 
 @pytest.fixture
@@ -136,7 +137,7 @@ def pod(tls_server, tmp_path, monkeypatch):
     monkeypatch.setattr(command_tool, "TOOL_LOGIN_FOLDER", str(tmp_path / TOOL_LOGIN))
     monkeypatch.setattr(command_tool, "EXCHANGE_FOLDER", str(tmp_path / "exchange"))
     port = free_port()
-    for module in ("backup.postgresql.drill.settings", "backup.postgresql.drill.server", "migrations.restored_copy"):
+    for module in ("backup.postgresql.drill.settings", "backup.postgresql.drill.server"):
         monkeypatch.setattr(f"matriarch.{module}.PORT", port)
     return Pod(tls_server, tmp_path)
 
@@ -173,9 +174,9 @@ def real_tools(folder):
 
 async def test_node_libpq_go_and_prisma_tools_connect_with_tls_in_the_rehearsal_and_the_deploy(pod):
     tools = real_tools(pod.folder)
-    async with await pod.copy() as url:
+    async with await pod.copy() as copy:
         for name, (command, variables) in tools.items():
-            assert await pod.rehearse(url, *command, **variables), (name, pod.output)
+            assert await pod.rehearse(copy, *command, **variables), (name, pod.output)
             assert await pod.deploy(*command, **variables), (name, pod.output)
     owners = dict(pod.sql("SELECT tablename, tableowner FROM pg_tables WHERE tablename LIKE 'by%'"))
     assert owners == {f"by_{name}": "app" for name in tools}
@@ -187,9 +188,9 @@ async def test_node_libpq_go_and_prisma_tools_connect_with_tls_in_the_rehearsal_
 async def test_a_backfill_sees_every_row_or_fails_with_a_driver_that_ignores_pgoptions(pod):
     psql = ("env", "-u", "PGOPTIONS", "psql", "-c")
     pod.sql(*PROTECTED, user="app")
-    async with await pod.copy() as url:
-        assert not await pod.rehearse(url, *psql, BACKFILL)
-        assert await pod.rehearse(url, *psql, LIFTED), pod.output
+    async with await pod.copy() as copy:
+        assert not await pod.rehearse(copy, *psql, BACKFILL)
+        assert await pod.rehearse(copy, *psql, LIFTED), pod.output
     assert not await pod.deploy(*psql, f"RESET ALL; {BACKFILL}")
     assert "row-level security" in pod.output
     assert await pod.deploy(*psql, "ALTER TABLE note ADD PRIMARY KEY (body); CREATE TABLE tag (note text)")

@@ -1,37 +1,40 @@
-"""Run the user's own migration tool, which waits in another container of the Job's Pod.
+"""Rehearse the user's own migration tool, and run it in another container of a Job's Pod.
 
 The containers share one folder. We write `env`, which the other container's shell reads before it starts the command,
 and it writes the exit code to `exit`. `resources/jobs/migration_job.py` has that side. The command's output stays in
-its container's log, because it may contain credentials.
+its container's log, because it may contain credentials. `other_tools/` runs the tool without Kubernetes.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import os
 import shlex
 import shutil
 import time
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from pathlib import Path
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import parse_qs, urlsplit
 
-from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.migration_paths import EXCHANGE_FOLDER, TOOL_LOGIN_FOLDER
 from matriarch.jobs.migration_spec import MigrationOptions
-from matriarch.migrations.comparison.tables import Comparison, open_comparison
+from matriarch.migrations.comparison.sqlite_pages import untouched_tables
+from matriarch.migrations.comparison.tables import open_comparison
 from matriarch.migrations.database import open_database
-from matriarch.migrations.drivers.base import LOCK_MODES, Lock, Table
+from matriarch.migrations.drivers.base import LOCK_MODES, Lock, Table, Timeouts
+from matriarch.migrations.known_tools import TOOL_HISTORIES
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal, RehearsedMigration
+from matriarch.migrations.restored_copy import Copy
 from matriarch.migrations.runner import Failure
 from matriarch.postgres.session_settings import as_options
 from matriarch.postgres.sql import quote
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from matriarch.sql.row_security import filtered_tables
 from matriarch.sql.server import Server
-from matriarch.sql.sessions import connect
 
 POLL_INTERVAL = 0.05
 """Seconds between checks for the exit code, and between samples of the locks. A shorter lock can be missed."""
@@ -53,29 +56,33 @@ fi
 class CommandOutcome:
     exit_code: int
     milliseconds: int
+    output: str | None = field(default=None, repr=False)  # its end; None in a Pod
 
     def describe(self) -> str:
-        return f"The command exited with code {self.exit_code}; see the log of the Job's container `tool`."
+        place = "; see the log of the Job's container `tool`" if self.output is None else ""
+        return f"The command exited with code {self.exit_code}{place}."
 
 
-def environment(url: str, options: MigrationOptions) -> dict[str, str]:
-    """Return the variables that point the tool at the database. Drivers built on libpq also honour the timeouts."""
+def libpq_environment(url: str, timeouts: Timeouts) -> dict[str, str]:
+    """Return the variables that point libpq and node-postgres at the database, and apply the timeouts."""
     if is_sqlite_url(url):
-        return {"DATABASE_URL": url}
-    parts = urlsplit(url)
-    settings = f"-c lock_timeout={options.lock_timeout}s -c statement_timeout={options.statement_timeout}s"
-    settings += " -c row_security=off"  # also for a tool that logs in with credentials of its own
-    if options.schema is not None:
-        settings += " " + as_options({"search_path": quote(options.schema)})
-    return {
-        "DATABASE_URL": url.partition("?")[0],  # Drivers disagree on parameters.
-        "PGHOST": parts.hostname or "",
-        "PGPORT": str(parts.port or 5432),
-        "PGUSER": unquote(parts.username or ""),
-        "PGPASSWORD": unquote(parts.password or ""),
-        "PGDATABASE": unquote(parts.path.removeprefix("/")),
-        "PGOPTIONS": settings,
+        return {}
+    server = Server.from_url(url)
+    settings = {
+        "lock_timeout": str(round(timeouts.lock * 1000)),
+        "statement_timeout": str(round(timeouts.statement * 1000)),
+        "row_security": "off",  # also for a tool that logs in with credentials of its own
+        **({"search_path": quote(server.schema)} if server.schema else {}),
     }
+    variables = {
+        "PGHOST": server.settings.get("host"),
+        "PGPORT": server.settings.get("port") or os.environ.get("PGPORT", "5432"),
+        "PGUSER": server.settings.get("user"),
+        "PGPASSWORD": server.password,
+        "PGDATABASE": server.database or "postgres",
+        "PGOPTIONS": f"{as_options(settings)} {server.settings.get('options', '')}".strip(),
+    }
+    return {name: value for name, value in variables.items() if value}
 
 
 async def deploy_url(application_url: str) -> str:
@@ -108,7 +115,9 @@ async def deploy_url(application_url: str) -> str:
 async def run(url: str, options: MigrationOptions) -> CommandOutcome:
     """Start the command and wait for it. It trusts the URL's `sslrootcert`. The Job's deadline limits the wait."""
     folder = Path(EXCHANGE_FOLDER)
-    script = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in environment(url, options).items())
+    variables = libpq_environment(url, Timeouts(options.lock_timeout, options.statement_timeout))
+    variables["DATABASE_URL"] = url.partition("?")[0]  # Drivers disagree on parameters.
+    script = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
     for authority in parse_qs(urlsplit(url).query).get("sslrootcert", ()):
         shutil.copyfile(authority, folder / "ca.crt")
         script += _TLS_SCRIPT.format(authority=shlex.quote(str(folder / "ca.crt")))
@@ -121,44 +130,58 @@ async def run(url: str, options: MigrationOptions) -> CommandOutcome:
     return CommandOutcome(int(code), round(seconds * 1000))
 
 
-async def rehearse(url: str, options: MigrationOptions, scratch: Path | None = None) -> Rehearsal:
-    """Run the command against a copy. It counts as one migration, which is named after its image."""
-    with open_comparison(scratch) as comparison:
-        return await _rehearse(url, options, comparison)
-
-
-async def _rehearse(url: str, options: MigrationOptions, comparison: Comparison) -> Rehearsal:
-    async with open_database(url) as copy:
-        tables = await copy.read_tables()
-        await comparison.start(copy)
-    locks: set[Lock] = set()
-    plain_url = url.partition("?")[0]
-    sampling = asyncio.create_task(_sample_locks(plain_url, tables, locks))
-    try:
-        outcome = await run(url, options)
-    finally:
-        sampling.cancel()
-        await asyncio.gather(sampling, return_exceptions=True)
-    if outcome.exit_code != 0:
-        cause = outcome.describe().removesuffix(".")
-        return Rehearsal(
-            (), Failure(options.image, MigrationReason.COMMAND_FAILED, "Unknown", cause, cause, needs_resolve=False)
-        )
-    async with open_database(url) as copy:
-        found = await comparison.compare(copy)
+async def rehearse(
+    copy: Copy, name: str, run_tool: Callable[[], Awaitable[CommandOutcome]], scratch: Path | None = None
+) -> Rehearsal:
+    """Compare the copy before and after `run_tool`, which counts as one migration with this name."""
+    with open_comparison(scratch, copy.original_url) as comparison:
+        async with open_database(copy.url) as database:
+            tables = await database.read_tables()
+            await comparison.start(database)
+        locks: set[Lock] = set()
+        sampling = asyncio.create_task(_sample_locks(copy, tables, locks))
+        try:
+            outcome = await run_tool()
+        finally:
+            sampling.cancel()
+            await asyncio.gather(sampling, return_exceptions=True)
+        if outcome.exit_code != 0:
+            cause = outcome.describe().removesuffix(".")
+            message = outcome.output or cause
+            failure = Failure(name, MigrationReason.COMMAND_FAILED, "Unknown", cause, message, needs_resolve=False)
+            return Rehearsal((), failure)
+        await end_sessions(copy)
+        untouched: frozenset[str] = frozenset()
+        if copy.original_url and is_sqlite_url(copy.url):
+            untouched = await asyncio.to_thread(untouched_tables, *map(sqlite_path, (copy.original_url, copy.url)))
+        async with open_database(copy.url) as database:
+            found = await comparison.compare(database, untouched=untouched)
+    found.losses = [loss for loss in found.losses if loss.table not in TOOL_HISTORIES or loss.kind != "Rows"]
+    found.changed = [rows for rows in found.changed if rows.table not in TOOL_HISTORIES]
     strongest = max(locks, key=Lock.strength, default=None)
-    return Rehearsal((RehearsedMigration.of(options.image, outcome.milliseconds / 1000, strongest, found),))
+    return Rehearsal((RehearsedMigration.of(name, outcome.milliseconds / 1000, strongest, found),))
 
 
-async def _sample_locks(url: str, tables: tuple[Table, ...], seen: set[Lock]) -> None:
-    """Add the locks that other sessions hold on these PostgreSQL tables to `seen`, until cancelled."""
-    if is_sqlite_url(url):
+async def end_sessions(copy: Copy) -> int:
+    """End the sessions of a PostgreSQL copy, which publishes their statistics. Return how many it has ever had."""
+    if copy.superuser is None:
+        return 0
+    database = Server.from_url(copy.url).database
+    async with copy.superuser.session("template1", name="matriarch rehearsal") as session:
+        await session.execute(
+            "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = $1", database
+        )
+        return int(await session.fetchval("SELECT sessions FROM pg_stat_database WHERE datname = $1", database))
+
+
+async def _sample_locks(copy: Copy, tables: tuple[Table, ...], seen: set[Lock]) -> None:
+    """Add the locks that other sessions hold on these tables to `seen`, until cancelled."""
+    if copy.superuser is None:
+        seen.add(Lock("DatabaseWriteLock"))
         return
-    labels = {table.id: table.label for table in tables}
-    connection = await connect({}, dsn=url, timeout=10, command_timeout=10)
-    with contextlib.ExitStack() as cleanup:
-        cleanup.callback(connection.terminate)
+    labels = {table.id: table.label for table in tables if table.label not in TOOL_HISTORIES}
+    async with copy.superuser.session("template1", name="matriarch rehearsal") as session:
         while True:
-            held = await connection.fetch("SELECT relation, mode FROM pg_locks WHERE granted")
+            held = await session.fetch("SELECT relation, mode FROM pg_locks WHERE granted")
             seen.update(Lock(mode, labels[oid]) for oid, mode in held if oid in labels and mode in LOCK_MODES)
             await asyncio.sleep(POLL_INTERVAL)

@@ -10,6 +10,7 @@ import hashlib
 import logging
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import get_args
 from urllib.parse import urlencode
@@ -35,8 +36,9 @@ from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy
 from matriarch.migrations.drivers.base import JudgesResult
 from matriarch.migrations.plan import Plan, check_plan, read_plan
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse, restored_copy
+from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse
 from matriarch.migrations.resolve import Resolution, adopt, migration_name, resolve
+from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.migrations.runner import AppliedMigration
 from matriarch.migrations.source import MigrationSource, Tool, read_migrations
 
@@ -164,25 +166,31 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
     options = task.options
     source = _read_source(options) if options.tool != "command" else None
     log.info("restoring %s", task.backup)
+    scratch = Path(task.folder)
+    place = CopyOptions(
+        scratch=scratch, database=task.database, role=task.role, schema=options.schema, loopback=not source, in_pod=True
+    )
     async with restored_copy(
         job.store,
         job.keys,
         task.backup,
-        database=task.database,
-        role=task.role,
-        schema=options.schema,
-        scratch=Path(task.folder),
+        place,
         allow_unencrypted=task.allow_unencrypted,
         tracker=job.tracker,
         stop=job.stop,
-        loopback=source is None,
-    ) as url:
+    ) as copy:
         if source is None:
-            rehearsal = await command_tool.rehearse(url, options, Path(task.folder))
+            run_tool = partial(command_tool.run, copy.url, options)
+            rehearsal = await command_tool.rehearse(copy, options.image, run_tool, scratch)
         else:
-            async with open_database(url) as copy:
+            async with open_database(copy.url) as database:
                 rehearsal = await rehearse(
-                    copy, source, timeouts=_timeouts(options), progress=_log_progress, scratch=Path(task.folder)
+                    database,
+                    source,
+                    timeouts=_timeouts(options),
+                    progress=_log_progress,
+                    scratch=scratch,
+                    original_url=copy.original_url,
                 )
     report = MigrationResult(timings=tuple(map(_rehearsed, rehearsal.migrations)), verified_lossless=rehearsal.verified)
     for timing, migration in zip(report.timings, rehearsal.migrations, strict=True):

@@ -98,6 +98,8 @@ KNOWN_TOOLS = (
         advice="In prisma.config.ts, set db.connection to process.env.DATABASE_URL, and leave out --db",
     ),
 )
+TOOL_HISTORIES = frozenset({"schema_migrations", *(table for tool in KNOWN_TOOLS for table in tool.history_tables)})
+"""Tables whose rows a tool may replace without any loss."""
 
 
 def recognise_command(command: Sequence[str]) -> tuple[KnownTool, tuple[str, ...]] | None:

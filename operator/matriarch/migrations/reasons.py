@@ -22,6 +22,7 @@ class MigrationReason(enum.StrEnum):
     DEPLOY_IN_PROGRESS = "DeployInProgress"  # temporary: another deploy holds the lock
     DATABASE_UNAVAILABLE = "DatabaseUnavailable"  # temporary
     REHEARSAL_FAILED = "RehearsalFailed"
+    COPY_NOT_REACHED = "CopyNotReached"  # the user's own tool was not seen to use DATABASE_URL
     UNSUPPORTED = "UnsupportedMigration"  # a multi-primary or sharded cluster cannot apply it
     # A migration started and did not finish. `Failure.outcome` says what it left behind.
     FAILED = "MigrationFailed"

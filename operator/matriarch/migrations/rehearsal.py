@@ -1,9 +1,4 @@
-"""Run the pending migrations on a restored copy, and measure what they do.
-
-async with restored_copy(store, keys, backup, database="app", role="app") as url, open_database(url) as copy:
-    rehearsal = await rehearse(copy, source)
-check_rehearsal(rehearsal)
-"""
+"""Run the pending migrations on a restored copy, and measure what they do."""
 
 from __future__ import annotations
 
@@ -27,11 +22,10 @@ from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.plan import check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.restored_copy import restored_copy
 from matriarch.migrations.runner import Failure, apply_migration
 from matriarch.migrations.source import MigrationSource
 
-__all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse", "restored_copy"]
+__all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse"]
 
 # Without these, later writes silently store other data, or other roles see it.
 _GUARD_DATA = ("Trigger", "Policy", "Default", "Rule")
@@ -94,6 +88,7 @@ async def rehearse(
     timeouts: Timeouts = DEFAULT_TIMEOUTS,
     progress: ProgressCallback = ignore_progress,
     scratch: Path | None = None,
+    original_url: str | None = None,
 ) -> Rehearsal:
     """Apply the pending migrations to the copy, including destructive ones. A failed migration is part of the result.
 
@@ -110,7 +105,7 @@ async def rehearse(
         failure = None
         verified: list[str] = []
         cascaded: dict[str, list[Loss]] = {}
-        with open_comparison(scratch) as comparison:
+        with open_comparison(scratch, original_url) as comparison:
             await comparison.start(copy)
             for file in await pending_files(copy, source, plan):
                 progress(DeployProgress("Applying", file.name, len(rehearsed), len(pending)))

@@ -4,26 +4,44 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+import secrets
+import shutil
+import socket
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Address
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
+import asyncpg
+
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
-from matriarch.backup.postgresql.drill.settings import PORT
-from matriarch.backup.postgresql.load.naming import restored_extensions
+from matriarch.backup.postgresql.load.naming import BUILT_IN, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
+from matriarch.backup.postgresql.recovery import restore as physical
+from matriarch.backup.postgresql.recovery.settings import settings as recovery_settings
 from matriarch.backup.sqlite.restore import unpack_checked
 from matriarch.common import pki
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RestoreTask
+from matriarch.migrations.history import HISTORY_TABLES
+from matriarch.migrations.known_tools import TOOL_HISTORIES
+from matriarch.migrations.source import Engine
+from matriarch.postgres import sql
 from matriarch.postgres.managed_objects import ROW_SECURITY_SCHEMA
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
+from matriarch.sql.reindex.databases import read_databases
+from matriarch.sql.server import Server
+from matriarch.sql.sqlite.database import translate_errors
 
 # The server fires no event triggers. A migration relies on those that keep partitions in line with their table.
 _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
@@ -36,77 +54,199 @@ _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
     END IF;
 END $$"""  # noqa: S608 - made of constants
 
+NO_FOREIGN_SERVERS = "a rehearsal cannot connect to other servers"
+"""The server's PGSERVICE. No such service exists, so libpq fails before it connects, for postgres_fdw and dblink."""
+_DISABLE_OTHER_WRAPPERS = """DO $$ DECLARE wrapper name; BEGIN
+    FOR wrapper IN SELECT fdwname FROM pg_foreign_data_wrapper JOIN pg_proc p ON p.oid = fdwhandler
+                   WHERE proname <> 'postgres_fdw_handler' LOOP
+        EXECUTE format('ALTER FOREIGN DATA WRAPPER %I NO HANDLER', wrapper);
+    END LOOP;
+END $$"""
+_MIGRATING_ROLE = """
+    SELECT coalesce((SELECT rolname FROM pg_roles WHERE rolname = $1),
+                    (SELECT min(tableowner) FROM pg_tables WHERE tablename = ANY($2)), pg_get_userbyid(datdba))
+    FROM pg_database WHERE datname = current_database()
+"""
+_RECOVERY_TIMEOUT = 3600  # seconds
+_ORIGINAL = "matriarch_original"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CopyOptions:
+    scratch: Path | None = None
+    # The rest applies to PostgreSQL.
+    database: str = ""  # needed if the backup has several
+    role: str = ""  # If the copy lacks it, the owner of the migration history or else of the database is used.
+    schema: str | None = None
+    options: str = ""
+    loopback: bool = False  # also listen on 127.0.0.1, for another tool
+    in_pod: bool = False  # That address is private, so the role connects on the usual port, with any password.
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    url: str = field(repr=False)
+    original_url: str | None = None  # a clone that stays unchanged, from which the comparison reads the earlier rows
+    superuser: Server | None = None  # None for SQLite
+
 
 @contextlib.asynccontextmanager
 async def restored_copy(
     store: Store,
     keys: tuple[Kek, ...],
     backup: str,
+    options: CopyOptions,
     *,
-    database: str = "",
-    role: str = "",
-    schema: str | None = None,
-    options: str = "",
-    scratch: Path | None = None,
     allow_unencrypted: bool = False,
+    record_failure: bool = True,
     tracker: ProgressTracker | None = None,
     stop: StopFlag | None = None,
-    loopback: bool = False,
-) -> AsyncIterator[str]:
-    """Restore a logical or SQLite backup below `scratch`, yield the copy's URL, and delete the copy afterwards.
+) -> AsyncIterator[Copy]:
+    """Restore a backup, and delete the copy afterwards. Raises MatriarchError.
 
-    `database`, `role`, `schema` and `options` go into the URL of a PostgreSQL copy, which has no password. Raises
-    MatriarchError.
+    With `record_failure`, the store records a backup that does not load as faulty.
     """
     tracker, stop = tracker or ProgressTracker(), stop or StopFlag()
-    opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted)
+    opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted, None)
     if opened.body.sqlite is not None:
-        async with temporary_folder(scratch) as folder:
-            await in_thread(lambda: unpack_checked(store, opened, folder / "copy.db", tracker, stop))
-            yield f"file:{folder / 'copy.db'}"
+        async with temporary_folder(options.scratch) as folder:
+            path, original = folder / "copy.db", folder / "original.db"
+            await in_thread(lambda: unpack_checked(store, opened, path, tracker, stop))
+            with translate_errors(original):
+                await in_thread(lambda: shutil.copyfile(path, original))
+            yield Copy(f"file:{path}", f"file:{original}")
         return
-    async with temporary_server(scratch) as server:
-        parameters = _admit_tool(server, role) if loopback else {"host": str(server.sockets), "port": str(PORT)}
-        tracker.step("Starting")
-        await server.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
+    async with _isolated_server(options) as server:
         task = RestoreTask(
             backup=opened.body.name,
             mode="new",
             restore_id=server.folder.name,
-            databases=(database,),
             manifest_sha256=opened.manifest.sha256,
             allow_unencrypted=allow_unencrypted,
             amcheck=False,
         )
-        restored = await restore(
-            RestoreRequest(
-                store=store,
-                servers=[server.server],
-                keys=keys,
-                task=task,
-                tracker=tracker,
-                stop=stop,
-                is_managed=True,
-                adopt_server_settings=True,
-            )
+        request = RestoreRequest(
+            store=store,
+            servers=[server.server],
+            keys=keys,
+            task=task,
+            tracker=tracker,
+            stop=stop,
+            is_managed=record_failure,
+            adopt_server_settings=True,
         )
-        (name,) = restored.databases  # The database postgres gets another name.
-        async with server.server.session(name, name="matriarch rehearsal") as session:
-            await session.execute(_KEEP_PARTITION_TRIGGERS)
-        parameters |= {name: value for name, value in (("schema", schema), ("options", options)) if value}
-        host = f"127.0.0.1:{PORT}" if loopback else ""
-        yield f"postgresql://{quote(role, safe='')}@{host}/{quote(name, safe='')}?{urlencode(parameters)}"
+        load = _load_logical if opened.body.physical is None else _load_physical
+        yield await _prepare(server, await load(server, opened, request, options.database), options)
 
 
-def _admit_tool(server: TemporaryServer, role: str) -> dict[str, str]:
-    """Let a tool in another container of the Pod connect as it does in the deploy. Return the URL's parameters."""
+@contextlib.asynccontextmanager
+async def empty_copy(engine: Engine, options: CopyOptions) -> AsyncIterator[Copy]:
+    """Yield a new, empty database, which is deleted afterwards."""
+    if engine == "sqlite":
+        async with temporary_folder(options.scratch) as folder:
+            (folder / "copy.db").touch()
+            yield Copy(f"file:{folder / 'copy.db'}")
+        return
+    async with _isolated_server(options) as server:
+        await server.start_empty(None, {})
+        async with server.server.session("postgres", name="matriarch rehearsal") as session:
+            await session.execute("CREATE DATABASE app")
+        yield await _prepare(server, "app", options)
+
+
+@contextlib.asynccontextmanager
+async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServer]:
+    async with temporary_server(options.scratch) as server:
+        server.environment |= {"PGSERVICE": NO_FOREIGN_SERVERS, "PGSYSCONFDIR": str(server.sockets)}
+        server.overrides |= {"fsync": "off", "track_counts": "on"}
+        if options.loopback:
+            _listen_on_loopback(server, options)
+        yield server
+
+
+async def _load_logical(server: TemporaryServer, opened: OpenedManifest, request: RestoreRequest, database: str) -> str:
+    database = _choose_database([each.name for each in opened.details.databases], database)
+    request.tracker.step("Starting")
+    await server.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
+    restored = await restore(replace(request, task=replace(request.task, databases=(database,))))
+    return restored.databases[0]  # The database postgres gets another name.
+
+
+async def _load_physical(
+    server: TemporaryServer, opened: OpenedManifest, request: RestoreRequest, database: str
+) -> str:
+    """Recover to the end of the backup, without the WAL archive."""
+    files = physical.PhysicalRestoreRequest(
+        store=request.store,
+        keys=request.keys,
+        backup=opened.body.name,
+        directory=server.data,
+        allow_unencrypted=request.task.allow_unencrypted,
+        temporary=True,
+        tracker=request.tracker,
+        stop=request.stop,
+    )
+    await in_thread(lambda: physical.restore(files))
+    (server.data / "postgresql.auto.conf").write_text(recovery_settings(LATEST, None, None))
+    request.tracker.step("Replaying")
+    try:
+        async with asyncio.timeout(_RECOVERY_TIMEOUT):
+            await server.start()
+            await server.preload_installed()
+    except TimeoutError:
+        raise Refused(f"The copy did not finish its recovery: {server.complaint()}", reason=Reason.TIMED_OUT) from None
+    return _choose_database(await read_databases(server.server), database)
+
+
+def _choose_database(names: Sequence[str], preferred: str) -> str:
+    if preferred in names:
+        return preferred
+    candidates = [name for name in names if name not in BUILT_IN] or names[:1]
+    if len(candidates) != 1:
+        raise Refused(
+            f"The backup has these databases: {', '.join(candidates) or 'none'}. Choose one with --database.",
+            reason=Reason.BAD_SPEC,
+        )
+    return candidates[0]
+
+
+async def _prepare(server: TemporaryServer, database: str, options: CopyOptions) -> Copy:
+    password, histories = secrets.token_hex(16), [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
+    async with server.server.session(database, name="matriarch rehearsal") as session:
+        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {_DISABLE_OTHER_WRAPPERS}")
+        role = await session.fetchval(_MIGRATING_ROLE, options.role, histories)
+        await session.execute(
+            "SET password_encryption = 'scram-sha-256';"
+            f"ALTER ROLE {sql.quote(role)} LOGIN PASSWORD '{password}' VALID UNTIL 'infinity' CONNECTION LIMIT -1"
+        )
+    parameters = {name: server.server.settings[name] for name in ("host", "port")}
+    host, original = "", None
+    async with server.server.session("template1", name="matriarch rehearsal") as session:
+        with contextlib.suppress(asyncpg.PostgresError):  # The comparison then saves all rows beforehand.
+            await session.execute(f"CREATE DATABASE {_ORIGINAL} TEMPLATE {sql.quote(database)} STRATEGY file_copy")
+            original = f"postgresql://{server.superuser}@/{_ORIGINAL}?{urlencode(parameters)}"
+    if options.loopback:
+        host = f"127.0.0.1:{parameters['port']}"
+        parameters = {"sslmode": "verify-full", "sslrootcert": str(server.folder / "ca.crt")}
+    parameters |= {name: value for name, value in (("schema", options.schema), ("options", options.options)) if value}
+    url = f"postgresql://{quote(role, safe='')}:{password}@{host}/{quote(database, safe='')}?{urlencode(parameters)}"
+    return Copy(url, original, server.server)
+
+
+def _listen_on_loopback(server: TemporaryServer, options: CopyOptions) -> None:
+    """Let another tool connect as it does in a deploy: over TCP, with TLS."""
     now = datetime.now(UTC)
     authority = pki.create_ca("rehearsal", "local", now)
     pair = pki.issue(authority, "localhost", ("localhost", IPv4Address("127.0.0.1")), now, server=True)
     for name, text in (("ca.crt", authority.certificate), ("tls.crt", pair.certificate), ("tls.key", pair.key)):
         (server.folder / name).touch(mode=0o600)
         (server.folder / name).write_text(text)
-    server.hba += f'host all "{role}" 127.0.0.1/32 trust\n'  # safe only in a Pod's own network
+    if options.in_pod:
+        server.hba += f'host all "{options.role}" 127.0.0.1/32 trust\n'
+    else:
+        server.hba += "host all all 127.0.0.1/32 scram-sha-256\n"
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            server.overrides["port"] = str(listener.getsockname()[1])
     server.overrides |= {
         "listen_addresses": "127.0.0.1",
         "ssl": "on",
@@ -114,4 +254,3 @@ def _admit_tool(server: TemporaryServer, role: str) -> dict[str, str]:
         "ssl_key_file": str(server.folder / "tls.key"),
         "row_security": "off",
     }
-    return {"sslmode": "verify-full", "sslrootcert": str(server.folder / "ca.crt")}

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-import os
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from matriarch.cli.options import Endpoint, Json, KeyFile, OutputOptions, StoreOptions, Yes, wants_json
-from matriarch.cli.terminal import usage
+from matriarch.cli.options import BackupId, Json, OutputOptions, StoreOptions, Unencrypted, Yes, wants_json
+from matriarch.cli.terminal import confirm, usage
 from matriarch.cli.tree import App
 
 if TYPE_CHECKING:
     from matriarch.cli.standalone.migrate import Target
+    from matriarch.cli.standalone.migration_check import CheckedData
+    from matriarch.migrations.database import Timeouts
+    from matriarch.migrations.other_tools.local_command import LocalCommand
 
 migrate_app = App("Check and deploy schema migrations.")
 
@@ -23,16 +26,16 @@ _DEFAULT_DIRECTORY = Path("prisma/migrations")
 _PASS_ON = {"allow_extra_args": True, "ignore_unknown_options": True}
 _MAX_TIMEOUT = 2_000_000  # seconds; PostgreSQL's timeouts are 32-bit milliseconds
 
-Url = Annotated[str | None, typer.Option("--url", help=f"{_URL_HELP} Defaults to that variable.")]
+Url = Annotated[str | None, typer.Option("--url", help=f"{_URL_HELP} Defaults to the project's.")]
 ExplicitUrl = Annotated[str, typer.Option("--url", help=f"{_URL_HELP} That variable is never used instead.")]
 Directory = Annotated[Path, typer.Option("--migrations", help="Directory of the migrations.")]
-ToolName = Annotated[
-    Literal["prisma", "sql"],
-    typer.Option(
-        "--tool",
-        help="prisma: one folder with a migration.sql each. sql: numbered files, or a folder of Drizzle, dbmate, "
-        "goose, golang-migrate, Flyway, Diesel or node-pg-migrate.",
-    ),
+_TOOL_HELP = (
+    "prisma: one folder with a migration.sql each. sql: numbered files, or a folder of Drizzle, dbmate, goose, "
+    "golang-migrate, Flyway, Diesel or node-pg-migrate."
+)
+ToolName = Annotated[Literal["prisma", "sql"], typer.Option("--tool", help=_TOOL_HELP)]
+ProjectDirectory = Annotated[
+    Path | None, typer.Option("--migrations", help="Directory of the migrations. Defaults to the project's.")
 ]
 Placeholders = Annotated[
     list[str] | None,
@@ -42,21 +45,80 @@ Placeholders = Annotated[
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class MigrationOptions(OutputOptions):
-    migrations: Directory = _DEFAULT_DIRECTORY
-    tool: ToolName = "prisma"
+    migrations: ProjectDirectory = None
+    tool: Annotated[Literal["prisma", "sql"] | None, typer.Option("--tool", help=_TOOL_HELP)] = None
     placeholder: Placeholders = None
 
     def target(self, url: str) -> Target:
-        from matriarch.cli.standalone.migrate import Target
+        from matriarch.cli.standalone.migration_project import choose_files
 
-        parts = [placeholder.partition("=") for placeholder in self.placeholder or []]
-        if not all(name and sign for name, sign, _ in parts):
-            usage("--placeholder takes NAME=VALUE.")
-        return Target(url, self.migrations, self.tool, {name: value for name, _, value in parts})
+        return choose_files(url, self.migrations, self.tool, self.placeholder or [])
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class ApplyOptions(StoreOptions):
+    """What `check` and `deploy` share."""
+
+    command: Annotated[
+        list[str] | None, typer.Argument(metavar="[-- COMMAND]", help="With --tool command. It gets DATABASE_URL.")
+    ] = None
+    url: Url = None
+    migrations: ProjectDirectory = None
+    tool: Annotated[
+        Literal["prisma", "sql", "command"] | None,
+        typer.Option("--tool", help=f"{_TOOL_HELP} command: any other tool. Detected by default."),
+    ] = None
+    placeholder: Placeholders = None
+    scratch: Annotated[Path | None, typer.Option(help="Directory for temporary copies. Defaults to TMPDIR.")] = None
+    allow_destructive: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME[:OBJECT]", help="Let this migration destroy this object, or any. Can be repeated."),
+    ] = None
+    allow_missing: Annotated[
+        bool, typer.Option("--allow-missing", help="Continue although the files of applied migrations are missing.")
+    ] = False
+    lock_timeout: Annotated[
+        float, typer.Option(min=0, max=_MAX_TIMEOUT, help="Seconds that a statement may wait for a lock. 0: no limit.")
+    ] = 10
+    statement_timeout: Annotated[
+        float, typer.Option(min=0, max=_MAX_TIMEOUT, help="Seconds that a statement or COMMAND may run. 0: no limit.")
+    ] = 3600
+    yes: Yes = False
+
+    def choose(self, url: str, timeouts: Timeouts) -> Target | LocalCommand:
+        from matriarch.cli.standalone.migration_project import choose_command, choose_files
+
+        command = choose_command(url, self.migrations, self.tool, self.command or [], timeouts)
+        tool = None if self.tool == "command" else self.tool
+        return command or choose_files(url, self.migrations, tool, self.placeholder or [])
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class DeployOptions(ApplyOptions):
+    unencrypted: Annotated[bool, typer.Option("--unencrypted", help="Do not encrypt the backup.")] = False
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class CheckCommandOptions(ApplyOptions):
+    backup: BackupId = "latest"
+    allow_unencrypted: Unencrypted = False
+    database: Annotated[str | None, typer.Option(help="The database to check, if the backup has several.")] = None
+    empty: Annotated[
+        Literal["postgresql", "sqlite"] | None, typer.Option(help="Check on an empty database of this engine.")
+    ] = None
+    output: Annotated[Literal["text", "json", "markdown"], typer.Option("--output", "-o", help="Output format.")] = (
+        "text"
+    )
+
+    def __post_init__(self) -> None:
+        if self.empty and (self.store or self.url):
+            usage("--empty uses no data. Leave out --store and --url.")
 
 
 def required_url(url: str | None) -> str:
-    return url or os.environ.get("DATABASE_URL") or usage("No database is given. Add --url, or export DATABASE_URL.")
+    from matriarch.cli.settings.project import Project
+
+    return Project.find().require_database(url).url
 
 
 @migrate_app.command()
@@ -71,62 +133,122 @@ def status(*, url: Url = None, options: MigrationOptions) -> None:
 
 
 @migrate_app.command()
+def check(
+    *,
+    options: CheckCommandOptions,
+    new: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="On an empty database, a migration that is not deployed. Can be repeated."),
+    ] = None,
+    show_errors: Annotated[
+        bool, typer.Option("--show-errors", help="Print errors and COMMAND's output to stderr. They may quote rows.")
+    ] = False,
+) -> None:
+    """Rehearse the pending migrations on a copy, and change nothing.
+
+    The copy is restored from the newest backup in --store, or else taken from --url. With neither, it is empty. Exits
+    with 1 if a migration fails, loses data or a unique index, or exchanges columns.
+    """
+    from matriarch.cli.standalone import migration_check
+    from matriarch.cli.standalone.migration_command import confirm_rehearsal
+    from matriarch.migrations.check import CheckOptions
+    from matriarch.migrations.database import Timeouts
+    from matriarch.migrations.other_tools.local_command import LocalCommand
+
+    data, timeouts = _checked_data(options), Timeouts(options.lock_timeout, options.statement_timeout)
+    migrations = options.choose(data.url or "", timeouts)
+    if isinstance(migrations, LocalCommand):
+        if new:
+            usage("--new needs SQL files. To see what a command destroys, check it with --store or --url.")
+        confirm_rehearsal(migrations, yes=options.yes)
+    rules = CheckOptions(
+        allow_destructive=options.allow_destructive or [],
+        allow_missing=options.allow_missing,
+        new=new or [],
+        timeouts=timeouts,
+        scratch=options.scratch,
+        echo=sys.stderr.write if show_errors else None,
+    )
+    migration_check.check(data, migrations, rules, options.output)
+
+
+def _checked_data(options: CheckCommandOptions) -> CheckedData:
+    from matriarch.cli.settings.project import Project
+    from matriarch.cli.standalone.context import StoreAccess
+    from matriarch.cli.standalone.migration_check import CheckedData
+    from matriarch.common.database_url import is_sqlite_url, sqlite_path
+
+    if options.empty:
+        return CheckedData(engine=options.empty)
+    project = Project.find()
+    if options.store or options.backup != "latest" or (options.url is None and project.may_have_backups):
+        named = project.database(options.url, quiet=True)
+        access = StoreAccess.for_reading(options, options.backup)
+        return CheckedData(
+            access=access, backup=options.backup, url=named.url if named else None, database=options.database
+        )
+    if (database := project.database(options.url)) is None:
+        return CheckedData()
+    if database.file and is_sqlite_url(database.url) and not sqlite_path(database.url).exists():  # a fresh clone
+        return CheckedData(engine="sqlite")
+    return CheckedData(url=database.url)
+
+
+@migrate_app.command()
 def deploy(
     *,
-    url: Url = None,
-    options: MigrationOptions,
-    store: Annotated[
-        str | None,
-        typer.Option(help="Where to store the backup: an s3://, gs:// or azure:// URL, or a directory."),
-    ] = None,
+    options: DeployOptions,
     no_backup: Annotated[bool, typer.Option("--no-backup", help="Deploy without a backup.")] = False,
-    endpoint: Endpoint = None,
-    key_file: KeyFile = None,
-    unencrypted: Annotated[bool, typer.Option("--unencrypted", help="Do not encrypt the backup.")] = False,
     rehearse: Annotated[
-        bool, typer.Option("--rehearse", help="Run the migrations on a copy restored from the backup first.")
-    ] = False,
-    scratch: Annotated[Path | None, typer.Option(help="Directory for temporary copies. Defaults to TMPDIR.")] = None,
-    allow_destructive: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="Let this migration destroy data. Can be repeated.")
+        bool | None,
+        typer.Option(
+            "--rehearse/--no-rehearse",
+            help="Run the migrations on a copy restored from the backup first. The default for --tool command.",
+        ),
     ] = None,
-    allow_missing: Annotated[
-        bool, typer.Option("--allow-missing", help="Deploy although the files of applied migrations are missing.")
-    ] = False,
-    lock_timeout: Annotated[
-        float, typer.Option(min=0, max=_MAX_TIMEOUT, help="Seconds that a statement may wait for a lock. 0: no limit.")
-    ] = 10,
-    statement_timeout: Annotated[
-        float, typer.Option(min=0, max=_MAX_TIMEOUT, help="Seconds that a statement may run. 0: no limit.")
-    ] = 3600,
     wait_timeout: Annotated[float, typer.Option(min=0, help="Seconds to wait for another deploy to finish.")] = 600,
 ) -> None:
     """Back up the database and apply the pending migrations.
 
-    Needs --store or --no-backup.
+    Needs a store or --no-backup.
     """
-    if (store is not None) == no_backup:
+    from matriarch.cli.settings.project import Project
+
+    project = Project.find()
+    if (no_backup and options.store) or not (no_backup or options.store or project.has_store):
         usage("Give either --store, to back up the database before it is changed, or --no-backup.")
     if rehearse and no_backup:
         usage("--rehearse restores the backup, so it needs --store instead of --no-backup.")
     from matriarch.cli.standalone import migrate
     from matriarch.migrations.database import Timeouts
 
-    target = options.target(required_url(url))
-    backup = None
-    if store is not None:
+    database, allowed = project.require_database(options.url), options.allow_destructive or []
+    timeouts = Timeouts(options.lock_timeout, options.statement_timeout, wait_timeout)
+    migrations, backup = options.choose(database.url, timeouts), None
+    is_unguarded = not isinstance(migrations, migrate.Target) and (no_backup or rehearse is False)
+    if database.file and (allowed or is_unguarded):
+        confirm(f"The migrations may destroy data in {database.address}. Continue?", yes=options.yes)
+    if not no_backup:
         from matriarch.cli.standalone.migration_backup import MigrationBackup
 
-        destination = StoreOptions(store=store, endpoint=endpoint, key_file=key_file)
-        backup = MigrationBackup(destination, unencrypted=unencrypted, scratch=scratch)
-    migrate.deploy(
-        target,
-        backup,
-        rehearse=rehearse,
-        allow_destructive=allow_destructive or [],
-        allow_missing=allow_missing,
-        timeouts=Timeouts(lock_timeout, statement_timeout, wait_timeout),
-        as_json=options.as_json,
+        backup = MigrationBackup(options, options.scratch)
+    if isinstance(migrations, migrate.Target):
+        migrate.deploy(
+            migrations,
+            backup,
+            rehearse=bool(rehearse),
+            allow_destructive=allowed,
+            allow_missing=options.allow_missing,
+            timeouts=timeouts,
+            as_json=options.as_json,
+        )
+        return
+    from matriarch.cli.standalone import migration_command
+
+    if not is_unguarded:
+        migration_command.confirm_rehearsal(migrations, yes=options.yes)
+    migration_command.deploy(
+        database.url, migrations, backup, rehearse=not is_unguarded, allow_destructive=allowed, as_json=options.as_json
     )
 
 

@@ -21,6 +21,7 @@ from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployProgress, DeployResult
 from matriarch.migrations.plan import Plan, check_files, read_plan
 from matriarch.migrations.reset import erase, require_development
+from matriarch.migrations.runner import AppliedMigration
 from matriarch.migrations.source import MigrationSource, Tool, read_migrations
 
 if TYPE_CHECKING:  # These load the backup engines, which a deploy without a backup does not need.
@@ -89,7 +90,7 @@ def status(target: Target, *, as_json: bool) -> None:
 
 
 @dataclass(slots=True)
-class _DeployDisplay:
+class DeployDisplay:
     """Prints a deploy's progress, and collects what its final report needs."""
 
     as_json: bool
@@ -97,12 +98,19 @@ class _DeployDisplay:
     result: DeployResult | None = None
     backup: str | None = None
     rehearsal: Rehearsal | None = None
+    command: AppliedMigration | None = None  # instead of `result`, for the user's own tool
 
     def current_line(self) -> str:
         return self.line()
 
     def print(self, text: str) -> None:
         (note if self.as_json else show)(text)
+
+    async def back_up(self, backup: MigrationBackup, url: str) -> str:
+        self.line = lambda: f"Backup: {backup.access.progress()}"
+        self.backup = await backup.take(url)
+        self.print(f"Backed up the database as {self.backup}")
+        return self.backup
 
     def on_plan(self, plan: Plan) -> None:
         self.result = DeployResult(plan)
@@ -126,7 +134,9 @@ class _DeployDisplay:
         if self.result is not None:
             _notes(report.format_invalid_indexes(self.result.invalid_indexes))
         if self.as_json:
-            document: dict[str, Any] = encode(self.result) or {"applied": []}
+            document: dict[str, Any] = encode(self.result) or {
+                "applied": [encode(self.command)] if self.command else []
+            }
             failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
             show_json(document | {"backup": self.backup, "rehearsal": encode(self.rehearsal), "error": failed})
         elif error is None and self.result is not None:
@@ -146,7 +156,7 @@ def deploy(
     timeouts: Timeouts,
     as_json: bool,
 ) -> None:
-    display = _DeployDisplay(as_json)
+    display = DeployDisplay(as_json)
 
     def allowed(source: MigrationSource) -> list[str]:
         return [resolving.allowance_entry(source, name) for name in allow_destructive]
@@ -154,15 +164,13 @@ def deploy(
     async def back_up_and_rehearse(source: MigrationSource) -> tuple[str, ...]:
         if backup is None:
             return ()
-        display.line = lambda: f"Backup: {backup.access.progress()}"
-        display.backup = await backup.take(target.url)
-        display.print(f"Backed up the database as {display.backup}")
+        name = await display.back_up(backup, target.url)
         if rehearse:
             from matriarch.migrations.rehearsal import check_rehearsal
 
             display.line = lambda: f"Restoring a copy: {backup.access.progress()}"
             progress = display.on_rehearsal_progress
-            display.rehearsal = await backup.rehearse(display.backup, target.url, source, timeouts, progress)
+            display.rehearsal = await backup.rehearse(name, target.url, source, timeouts, progress)
             display.print(report.format_rehearsal(display.rehearsal))
             check_rehearsal(display.rehearsal, allowed(source))
             return display.rehearsal.verified
@@ -248,7 +256,7 @@ def adopt(
 
 
 def reset(target: Target, *, yes: bool, as_json: bool) -> None:
-    source, display = target.read_source(), _DeployDisplay(as_json)
+    source, display = target.read_source(), DeployDisplay(as_json)
 
     async def check() -> str:
         async with open_database(target.url) as database:

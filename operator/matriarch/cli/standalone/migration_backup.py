@@ -1,11 +1,13 @@
-"""The backup that `migrate deploy` takes before its first change, and the rehearsal on a copy of it."""
+"""The backup that `migrate deploy` takes before its first change, and the copy of it for a rehearsal."""
 
 from __future__ import annotations
 
 import getpass
 import os
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from pathlib import Path
+from typing import Literal
 
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.context import StoreAccess, create_directory
@@ -17,18 +19,18 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import ProgressCallback
-from matriarch.migrations.rehearsal import Rehearsal, rehearse, restored_copy
+from matriarch.migrations.rehearsal import Rehearsal, rehearse
+from matriarch.migrations.restored_copy import Copy, CopyOptions, restored_copy
 from matriarch.migrations.source import MigrationSource
 from matriarch.sql.server import Server
 
 
 class MigrationBackup:
-    def __init__(self, options: StoreOptions, *, unencrypted: bool, scratch: Path | None) -> None:
+    def __init__(self, options: StoreOptions, scratch: Path | None) -> None:
         """Check the options, without contacting the store. Raises Refused."""
-        self.access = StoreAccess(options)
-        self._keys = () if unencrypted else self.access.keys
-        self._scratch = scratch
-        if not self._keys and not unencrypted:
+        self.access, self.scratch = StoreAccess(options), scratch
+        self._keys = self.access.keys if self.access.encrypts else ()
+        if self.access.encrypts and not self._keys:
             raise Refused(
                 "The backup is encrypted, and no key was given. Add --key-file, set BACKUP_ENCRYPTION_KEY to a key or "
                 "to passphrase:TEXT, or add --unencrypted.",
@@ -38,46 +40,65 @@ class MigrationBackup:
     async def take(self, url: str) -> str:
         """Back up the database, and return the backup's name. Raises MatriarchError."""
         try:
-            name, warnings = await self._take(url)
+            create_directory(self.access.spec)
+            transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
+            task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses)
+            name, warnings = await back_up(transfer, url, task, self.scratch, prefer="primary-only")
         except MatriarchError as error:
             error.args = (f"The backup failed, so no migration was applied. {error}",)
             raise
         warn(*warnings)
         return name
 
-    async def _take(self, url: str) -> tuple[str, tuple[str, ...]]:
-        create_directory(self.access.spec)
-        transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
-        task = BackupTask(encryption=bool(self._keys))
-        if is_sqlite_url(url):
-            opened = await transfer.back_up_file(sqlite_path(url), task, scratch=self._scratch)
-            return opened.body.name, opened.body.warnings
-        server = Server.from_url(url)
-        task = replace(task, databases=(server.database or "postgres",))
-        opened, warnings = await transfer.back_up_server(server, task, "primary-only")
-        return opened.body.name, warnings
-
-    async def rehearse(
-        self, name: str, url: str, source: MigrationSource, timeouts: Timeouts, progress: ProgressCallback
-    ) -> Rehearsal:
-        """Restore the backup `name` and run the migrations on the copy, as the role in `url`."""
-        server = Server({}) if is_sqlite_url(url) else Server.from_url(url)
-        copy = restored_copy(
+    def restore(self, name: str, url: str, *, loopback: bool = False) -> AbstractAsyncContextManager[Copy]:
+        """Restore the backup `name` into a temporary copy of the database at `url`."""
+        return restored_copy(
             self.access.open(),
             self._keys,
             name,
-            database=server.database or "postgres",
-            role="" if is_sqlite_url(url) else _login_role(server),
-            schema=server.schema,
-            options=server.settings.get("options", ""),
-            scratch=self._scratch,
+            copy_options(url, self.scratch, loopback=loopback),
             allow_unencrypted=not self._keys,
             tracker=self.access.tracker,
             stop=self.access.stop,
         )
-        async with copy as copy_url, open_database(copy_url) as database:
-            return await rehearse(database, source, timeouts=timeouts, progress=progress, scratch=self._scratch)
+
+    async def rehearse(
+        self, name: str, url: str, source: MigrationSource, timeouts: Timeouts, progress: ProgressCallback
+    ) -> Rehearsal:
+        async with self.restore(name, url) as copy, open_database(copy.url) as database:
+            return await rehearse(
+                database,
+                source,
+                timeouts=timeouts,
+                progress=progress,
+                scratch=self.scratch,
+                original_url=copy.original_url,
+            )
 
 
-def _login_role(server: Server) -> str:
-    return server.settings.get("user") or os.environ.get("PGUSER") or getpass.getuser()
+async def back_up(
+    transfer: Transfer, url: str, task: BackupTask, scratch: Path | None, *, prefer: Literal["any", "primary-only"]
+) -> tuple[str, tuple[str, ...]]:
+    """Back up the URL's database alone. Return the backup's name and its warnings."""
+    if is_sqlite_url(url):
+        opened = await transfer.back_up_file(sqlite_path(url), task, scratch=scratch)
+        return opened.body.name, opened.body.warnings
+    server = Server.from_url(url)
+    task = replace(task, databases=(server.database or "postgres",))
+    opened, warnings = await transfer.back_up_server(server, task, prefer)
+    return opened.body.name, warnings
+
+
+def copy_options(url: str | None, scratch: Path | None, *, loopback: bool) -> CopyOptions:
+    """Describe a copy that is used with the URL's database, role and settings."""
+    if url is None or is_sqlite_url(url):
+        return CopyOptions(scratch=scratch, loopback=loopback)
+    server = Server.from_url(url)
+    return CopyOptions(
+        scratch=scratch,
+        database=server.database or "postgres",
+        role=server.settings.get("user") or os.environ.get("PGUSER") or getpass.getuser(),
+        schema=server.schema,
+        options=server.settings.get("options", ""),
+        loopback=loopback,
+    )

@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING
 
 from matriarch.cli.terminal import ago, printable, table
 from matriarch.migrations.history import MigrationStatus
+from matriarch.migrations.lint import Finding
 from matriarch.migrations.plan import Plan
 
 if TYPE_CHECKING:
     from matriarch.migrations.rehearsal import Rehearsal
 
+REHEARSAL_COLUMNS = ("REHEARSED", "DURATION", "STRONGEST LOCK", "CHANGED", "LOST")
 _RECENT = 10  # applied migrations that the status lists
 _COMPARED = "Compared: the rows and constraints from before the deploy, and the triggers of rebuilt tables."
 _KINDS = {"Destructive": "destructive", "Locking": "locks a table", "NotAtomic": "not atomic", "MayFail": "may fail"}
@@ -42,9 +44,13 @@ def _note(migration: MigrationStatus) -> str:
     return migration.error or _NOTES.get(migration.state) or ago(migration.applied_at or "")
 
 
+def describe_finding(finding: Finding) -> str:
+    return printable(f"{_KINDS[finding.kind]}: {finding.migration}, line {finding.line}: {finding.message}")
+
+
 def format_findings(plan: Plan) -> Iterator[str]:
     for finding in plan.findings:
-        yield printable(f"{_KINDS[finding.kind]}: {finding.migration}, line {finding.line}: {finding.message}")
+        yield describe_finding(finding)
         yield printable(f"    {finding.statement}")
 
 
@@ -62,7 +68,7 @@ def format_invalid_indexes(names: Sequence[str]) -> Iterator[str]:
         )
 
 
-def format_rehearsal(rehearsal: Rehearsal) -> str:
+def rehearsal_rows(rehearsal: Rehearsal) -> Sequence[Sequence[str]]:
     rows = []
     for migration in rehearsal.migrations:
         lock = migration.lock
@@ -73,6 +79,9 @@ def format_rehearsal(rehearsal: Rehearsal) -> str:
         rows.append((migration.name, f"{migration.seconds:.2f} s", held, changed, lost))
     if rehearsal.failure is not None:
         rows.append((rehearsal.failure.migration, "failed", "", "", ""))
+    return rows
+
+
+def format_rehearsal(rehearsal: Rehearsal) -> str:
     warnings = [printable(f"warning: {one.name}: {text}") for one in rehearsal.migrations for text in one.warnings]
-    headings = ("REHEARSED", "DURATION", "STRONGEST LOCK", "CHANGED", "LOST")
-    return "\n".join([table(headings, rows), _COMPARED, *warnings])
+    return "\n".join([table(REHEARSAL_COLUMNS, rehearsal_rows(rehearsal)), _COMPARED, *warnings])

@@ -14,6 +14,7 @@ from matriarch.migrations.comparison.constraints import Constraint, unique_index
 from matriarch.migrations.comparison.conversions import DIGEST_MARK, PREFIX_LENGTH
 from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.drivers.base import Table
+from matriarch.postgres.session_settings import TEXT_OUTPUT
 from matriarch.postgres.sql import quote
 from matriarch.sql import catalog
 from matriarch.sql.keys import UniqueKey, primary_key, read_keys
@@ -25,8 +26,16 @@ from matriarch.sql.server import Session
 _VALUES_PER_FETCH = 20_000
 _SETTINGS = """
     SET LOCAL row_security = off; SET LOCAL statement_timeout = 0; SET LOCAL synchronize_seqscans = off;
-    SET LOCAL enable_indexonlyscan = off; SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO';
-    SET LOCAL extra_float_digits = 3; SET LOCAL idle_in_transaction_session_timeout = 0
+    SET LOCAL enable_indexonlyscan = off; SET LOCAL idle_in_transaction_session_timeout = 0; SET LOCAL search_path = '';
+""" + "".join(f"SET LOCAL {name} = '{value}';" for name, value in TEXT_OUTPUT.items())
+# Each write changes a counter or a file of the table or its children. TimescaleDB keeps compressed rows elsewhere.
+_WRITES = """
+    WITH RECURSIVE tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = oid)
+    SELECT array_agg((relfilenode, pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid),
+                      pg_stat_get_tuples_updated(oid) + pg_stat_get_xact_tuples_updated(oid),
+                      pg_stat_get_tuples_deleted(oid) + pg_stat_get_xact_tuples_deleted(oid)) ORDER BY oid)::text
+    FROM tree JOIN pg_class USING (oid)
+    HAVING current_setting('track_counts')::boolean AND bool_and(relnamespace::regnamespace::text !~ '^_timescaledb')
 """
 _DROPPED_FIELDS = """
     SELECT unnest(ARRAY[t.oid, typarray]) FROM pg_type t JOIN pg_attribute ON attrelid = typrelid WHERE attisdropped
@@ -74,15 +83,13 @@ class PostgresValueReader:
     async def _read_state(
         self, table: catalog.Table, key: UniqueKey | None, uses: list[SequenceUse], dropped: Counter[int]
     ) -> TableState:
-        session, name, version = self._session, table.identifier, None
+        session, name = self._session, table.identifier
         (state,) = await session.fetch(_STATE, table.oid)
-        counter, highest_id, key_columns = None, 0, key.columns if key else []
-        async with self._reading(table.oid):
-            rows = await session.fetchval(f"SELECT (count(*), sum(xmin::text::bigint))::text FROM {name}")
-            version = f"{rows} {table.file_number} {state['labels']}"
-            if use := next((use for use in uses if use.is_integer and use.sequence.increment > 0), None):
+        writes = await session.fetchval(_WRITES, table.oid)
+        counter, key_columns = None, key.columns if key else []
+        if use := next((use for use in uses if use.is_integer and use.sequence.increment > 0), None):
+            with contextlib.suppress(asyncpg.InsufficientPrivilegeError):
                 (position,) = (await read_positions(session, [use.sequence])).values()
-                highest_id = await session.fetchval(f"SELECT coalesce(max({quote(use.column)}), 0) FROM {name}")
                 counter = position.value if position.is_called else position.value - 1
         names = [column.name for column in table.columns]
         constraints = [Constraint(kind, label, frozenset(used)) for kind, label, used in state["constraints"]]
@@ -97,16 +104,23 @@ class PostgresValueReader:
                 for c in table.columns
                 if not c.generated
             ),
-            version=version,
+            version=writes and f"{writes} {state['labels']}",
             inserted=state["inserted"] + (state["inserted_in_partitions"] or 0),
             storage=table.oid,
             triggers=frozenset(state["triggers"]),
             counter=counter,
-            highest_id=highest_id,
+            counter_column=use.column if use else "",
             is_partitioned=table.partitioned,
             is_partition=table.root != table.oid,
             constraints=tuple(constraints),
         )
+
+    async def highest_id(self, table: TableState) -> int:
+        highest, query = None, f"SELECT max({quote(table.counter_column)}) FROM {table.sql_name}"
+        with self._translate_errors():
+            async with self._reading(table.id):
+                highest = await self._session.fetchval(query)
+        return highest or 0
 
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:
         texts = ", ".join(f"{quote(column.name)}::text AS c{index}" for index, column in enumerate(table.columns))

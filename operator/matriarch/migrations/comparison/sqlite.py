@@ -96,6 +96,9 @@ class SqliteValueReader:
             return self._connection.execute(sql, arguments).fetchall()
         return []
 
+    async def highest_id(self, table: TableState) -> int:
+        return 0  # SQLite skips the IDs that are in use.
+
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:
         values = ", ".join(
             f"CASE typeof({name}) WHEN 'real' THEN quote({name}) WHEN 'integer' THEN {name} || '' ELSE {name} END"

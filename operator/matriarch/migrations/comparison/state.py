@@ -37,7 +37,7 @@ class TableState:
     reuses_ids: bool = False  # SQLite without AUTOINCREMENT: `counter` is only the highest present ID
     is_partition: bool = False
     is_partitioned: bool = False
-    highest_id: int = 0  # PostgreSQL: in the column of the counter
+    counter_column: str = ""  # PostgreSQL
     trigger_bodies: tuple[tuple[str, str], ...] = ()  # SQLite: each name with the rest of its definition
     constraints: tuple[Constraint, ...] = ()
 
@@ -47,6 +47,9 @@ class ValueReader(Protocol):
         """Return the text encoding that the scratch database needs."""
 
     async def read_states(self) -> list[TableState]: ...
+
+    async def highest_id(self, table: TableState) -> int:
+        """Return the value below which the table's counter would make inserts fail."""
 
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:
         """Insert the rows in their stored order, as text or blobs. Return False if not all can be read.

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from matriarch.migrations.comparison.hints import NO_HINTS, Hints
 from matriarch.migrations.comparison.rows import Differences, RowComparison
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch, interruptible, open_scratch
 from matriarch.migrations.comparison.state import TableState, ValueReader
-from matriarch.migrations.drivers.base import Database
+from matriarch.migrations.database import Database, open_database
 from matriarch.migrations.guards.losses import Loss
 
 
@@ -28,27 +28,31 @@ class _Watched:
     counter: int
     constraints: list[Constraint]
     lost_constraints: dict[Loss, Constraint] = field(default_factory=dict)
+    unsaved: TableState | None = None  # the table in the original, until its rows are needed
 
 
 @contextlib.contextmanager
-def open_comparison(scratch: Path | None = None) -> Iterator[Comparison]:
+def open_comparison(scratch: Path | None = None, original_url: str | None = None) -> Iterator[Comparison]:
+    """With an unchanged clone of the copy at `original_url`, only the tables that a migration touches are read."""
     with open_scratch(scratch) as opened:
-        yield Comparison(opened)
+        yield Comparison(opened, original_url)
 
 
 class Comparison:
     """Call `start` once, and `compare` after each migration. Both scan tables, so they are meant for a copy."""
 
-    def __init__(self, scratch: Scratch) -> None:
-        self._scratch = scratch
+    def __init__(self, scratch: Scratch, original_url: str | None) -> None:
+        self._scratch, self._original_url = scratch, original_url
         self._watched: list[_Watched] = []
         self._lost_counters: dict[str, int] = {}  # by table
 
     async def start(self, copy: Database) -> None:
         reader = await copy.value_reader()
-        await self._watch_all(reader, await reader.read_states())
+        await self._watch_all(reader, await reader.read_states(), save=self._original_url is None)
 
-    async def compare(self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = ()) -> Differences:
+    async def compare(
+        self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = (), *, untouched: Collection[str] = ()
+    ) -> Differences:
         """`observed` has the losses that the effect check found, which the values may disprove."""
         found = Differences()
         if not self._watched:
@@ -62,6 +66,10 @@ class Comparison:
         added = [state for state in by_label.values() if state.label not in labels and not state.is_partition]
         for table in list(self._watched):
             label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
+            if new is not None and label in untouched:
+                table.state, new = replace(table.state, version=""), replace(new, version="")
+            if new is None or _may_differ(table.state, new) or any(loss.table == label for loss in observed):
+                await self._save_original(table)
             suspected = [loss for loss in observed if loss.table == label and self._count(table) != 0]
             if new is None and (new := await self._find_copy(reader, table, added)):
                 added.remove(new)
@@ -76,6 +84,12 @@ class Comparison:
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
             await self._watch_all(reader, states)
         return found
+
+    async def _save_original(self, table: _Watched) -> None:
+        if self._original_url is not None and table.unsaved is not None:
+            async with open_database(self._original_url) as original:
+                table.rows = await self._scratch.store(await original.value_reader(), table.unsaved)
+            table.unsaved = None
 
     async def _find_copy(self, reader: ValueReader, table: _Watched, added: Sequence[TableState]) -> TableState | None:
         """Return the new table that has all rows of a dropped one, by the names or the order of its columns."""
@@ -105,7 +119,7 @@ class Comparison:
             return any((table.counter or 0) >= self._lost_counters[loss.table] for table in tables)
         return loss.kind == "Trigger" and any(loss.column in table.triggers for table in tables)
 
-    async def _watch_all(self, reader: ValueReader, states: Sequence[TableState]) -> None:
+    async def _watch_all(self, reader: ValueReader, states: Sequence[TableState], *, save: bool = True) -> None:
         known = {table.state.sql_name: table for table in self._watched}
         for state in states:
             columns = {column.name for column in state.columns}
@@ -114,9 +128,17 @@ class Comparison:
                 if table.rows is not None:
                     self._scratch.mark_all_as_old(table.rows)
             elif not state.is_partition:  # Its rows are compared as part of the partitioned table.
-                rows = await self._scratch.store(reader, state)
+                rows = await self._scratch.store(reader, state) if save else None
                 self._watched.append(
-                    _Watched(state, rows, columns, state.triggers, state.counter or 0, [*state.constraints])
+                    _Watched(
+                        state,
+                        rows,
+                        columns,
+                        state.triggers,
+                        state.counter or 0,
+                        [*state.constraints],
+                        unsaved=None if save else state,
+                    )
                 )
 
     async def _compare_table(
@@ -125,7 +147,7 @@ class Comparison:
         old, scratch = table.state, self._scratch
         pairs = _pair_columns(old, new, table.columns)
         names = {pair.old.name: pair.new.name for pair in pairs}
-        if old.version is None or (old.id, old.version, old.columns) != (new.id, new.version, new.columns):
+        if _may_differ(old, new):
             dropped = [
                 column
                 for index, column in enumerate(old.columns)
@@ -147,7 +169,7 @@ class Comparison:
             found.losses += _lost_triggers(table, new)
         if new.counter is not None and new.counter < table.counter:
             self._lost_counters.setdefault(old.label, table.counter)
-            if new.counter < new.highest_id:  # Inserts would fail.
+            if new.counter < await reader.highest_id(new):  # Inserts would fail.
                 found.losses.append(Loss("Counter", old.label))
             elif is_rebuilt and not old.reuses_ids:  # Only the IDs of deleted rows are given out again.
                 found.dropped.append(Loss("Counter", old.label))
@@ -155,6 +177,10 @@ class Comparison:
 
     def _count(self, table: _Watched) -> int | None:
         return None if table.rows is None else self._scratch.count(table.rows)
+
+
+def _may_differ(old: TableState, new: TableState) -> bool:
+    return old.version is None or (old.id, old.version, old.columns) != (new.id, new.version, new.columns)
 
 
 def _pair_columns(old: TableState, new: TableState, names: set[str]) -> list[ColumnPair]:

@@ -13,7 +13,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.jobs.backup_result import describe
-from matriarch.migrations.restored_copy import restored_copy
+from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.preload import CLOSED
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.archive.archivebed import wait
@@ -65,8 +65,8 @@ def test_jobs_run_again_after_a_restore_in_place(ticking: Postgres, store: Local
 
 def test_a_rehearsal_can_schedule_jobs_but_runs_none(ticking: Postgres, store: LocalDirectory) -> None:
     async def rehearse() -> None:
-        async with restored_copy(store, (KEY,), "latest", database="app", role="app") as url:
-            session = await asyncpg.connect(url)
+        async with restored_copy(store, (KEY,), "latest", CopyOptions(database="app", role="app")) as copy:
+            session = await asyncpg.connect(copy.url)
             before = await session.fetchval(TICKS)
             await session.execute("SELECT cron.schedule('purge', '1 seconds', 'DELETE FROM ticks')")
             await asyncio.sleep(3)

@@ -13,7 +13,7 @@ from matriarch.backup.postgresql.dump import database as dump
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.drill_spec import DrillQuery
-from matriarch.migrations.restored_copy import restored_copy
+from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.preload import CLOSED
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
@@ -121,8 +121,8 @@ def test_drills_and_rehearsals_find_the_tables(cluster: Postgres, store: LocalDi
     assert result.ok, result.message
 
     async def count() -> int:
-        async with restored_copy(store, (KEY,), "latest", database="postgres", role="postgres") as url:
-            server = Server.from_url(url)
+        async with restored_copy(store, (KEY,), "latest", CopyOptions(database="postgres")) as copy:
+            server = Server.from_url(copy.url)
             async with server.session(server.database, name="test") as session:
                 return await session.fetchval("SELECT count(*) FROM public.customer")
 
@@ -175,7 +175,7 @@ def test_the_database_in_the_url_is_never_ignored(cluster: Postgres, empty: Post
     empty.sql("CREATE DATABASE copy")
     restore = ("restore", "--store", store.address, "--to", empty.url("copy"), "--no-amcheck")
     assert "[BadSpec]" in matriarch(*restore, code=2)  # There are two databases.
-    assert "[Usage]" in matriarch(*restore, "--database", "app", "--in-place", "--yes", code=2)
+    assert "[BadSpec]" in matriarch(*restore, "--in-place", "--yes", code=2)
     matriarch(*restore, "--database", "app")
     assert empty.databases() == ["copy", "postgres"]
     assert empty.sql("TABLE item", database="copy") == [(1,)]

@@ -63,6 +63,7 @@ class TemporaryServer:
     hba: str = HBA
     overrides: dict[str, str] = field(default_factory=dict)
     """Settings that replace those of a drill."""
+    environment: dict[str, str] = field(default_factory=dict)
     forwards_log: bool = False  # to this process's log
     log_lines: deque[str] = field(default_factory=lambda: deque(maxlen=_LOG_LINES), repr=False)
     _process: subprocess.Popen[str] | None = None
@@ -76,7 +77,8 @@ class TemporaryServer:
     @property
     def server(self) -> Server:
         """Return connection settings for the superuser, which override any settings restored with the data."""
-        where = {"host": str(self.sockets), "port": str(PORT), "user": self.superuser, "dbname": "postgres"}
+        port = self.overrides.get("port", str(PORT))
+        where = {"host": str(self.sockets), "port": port, "user": self.superuser, "dbname": "postgres"}
         return Server(where, parameters=restore_parameters(_VERSION))
 
     def program(self, name: str, major: int | None = None) -> str:
@@ -99,7 +101,7 @@ class TemporaryServer:
             major=major,
         )
 
-    async def start_empty(self, major: int, extensions: Mapping[str, Collection[str]]) -> None:
+    async def start_empty(self, major: int | None, extensions: Mapping[str, Collection[str]]) -> None:
         """Create and start a server for a logical backup. Raises MatriarchError."""
         await self.create(major)
         try:
@@ -204,7 +206,8 @@ class TemporaryServer:
 
     def _prepare(self, program: str, arguments: Iterable[str]) -> tuple[list[str], dict[str, Any]]:
         """Give the files to the server's account, and return the command and the options for `start_program`."""
-        command, options = [program, "-D", str(self.data), *arguments], {"env": {"HOME": str(self.folder)}}
+        command = [program, "-D", str(self.data), *arguments]
+        options = {"env": {"HOME": str(self.folder), **self.environment}}
         if self.account is None:
             return command, options
         try:

@@ -1,0 +1,131 @@
+"""Run `migrate check`: make a copy, rehearse on it, and print the report."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Collection, Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill.server import temporary_folder
+from matriarch.cli import terminal
+from matriarch.cli.standalone.context import StoreAccess
+from matriarch.cli.standalone.migrate import Target
+from matriarch.cli.standalone.migration_backup import back_up, copy_options
+from matriarch.cli.standalone.migration_check_report import format_markdown, format_text
+from matriarch.cli.standalone.transfer import Transfer
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.jsonclass import encode
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.jobs.spec import BackupTask
+from matriarch.migrations.check import CheckOptions, CheckReport, check_command, check_source
+from matriarch.migrations.deploy import DeployProgress
+from matriarch.migrations.other_tools.local_command import LocalCommand
+from matriarch.migrations.resolve import allowance_entry, migration_name
+from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy, restored_copy
+from matriarch.migrations.source import Engine, MigrationSource
+from matriarch.repository import catalog
+from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckedData:
+    """Where the copy comes from: the store, or else the database at the URL. With neither, it is empty."""
+
+    access: StoreAccess | None = None
+    backup: str = "latest"
+    url: str | None = field(default=None, repr=False)  # With a store, it only names the database, role and schema.
+    database: str | None = None
+    engine: Engine | None = None  # of an empty database
+
+
+def check(data: CheckedData, migrations: LocalCommand | Target, options: CheckOptions, output: str) -> None:
+    report, line = CheckReport(), "Making a copy"
+    tracker, stop = (data.access.tracker, data.access.stop) if data.access else (ProgressTracker(), StopFlag())
+
+    def on_progress(progress: DeployProgress) -> None:
+        nonlocal line
+        line = f"Rehearsing {progress.migration}"
+
+    async def work() -> MatriarchError | None:
+        try:
+            place = copy_options(data.url, options.scratch, loopback=isinstance(migrations, LocalCommand))
+            place = replace(place, database=data.database or place.database)
+            if isinstance(migrations, LocalCommand):
+                async with _make_copy(data, place, report, tracker, stop) as copy:
+                    on_progress(DeployProgress("Applying", "the command"))
+                    await check_command(copy, migrations, options, report)
+                return None
+            source = migrations.read_source()
+            allowed = [allowance_entry(source, entry) for entry in options.allow_destructive]
+            named = replace(
+                options, allow_destructive=allowed, new=list(_new_names(source, options.new)), progress=on_progress
+            )
+            engine = data.engine or ("sqlite" if source.provider == "sqlite" else None)
+            url = migrations.url if data.url and not data.access else None
+            async with _make_copy(replace(data, url=url, engine=engine), place, report, tracker, stop) as copy:
+                await check_source(copy, source, named, report)
+        except MatriarchError as error:
+            return error
+        return None
+
+    error = terminal.run(work(), line=lambda: line, stop=stop.set)
+    terminal.warn(*tracker.warnings)
+    if output == "json":
+        failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
+        terminal.show_json({"safe": error is None, **encode(report), "error": failed})
+    else:
+        terminal.show((format_markdown if output == "markdown" else format_text)(report, error))
+    if error is not None:
+        terminal.fail(error)
+
+
+def _new_names(source: MigrationSource, given: Collection[str]) -> Iterator[str]:
+    """A list from `git diff` may also have other files of the folder, such as down migrations and snapshots."""
+    names = {file.name for file in source.files}
+    for text in given:
+        if (name := migration_name(source, text)) in names:
+            yield name
+        elif not Path(text).is_file():
+            raise Refused(f"--new {text} names no migration. Give its name or its path.", reason=Reason.BAD_SPEC)
+
+
+@contextlib.asynccontextmanager
+async def _make_copy(
+    data: CheckedData, place: CopyOptions, report: CheckReport, tracker: ProgressTracker, stop: StopFlag
+) -> AsyncIterator[Copy]:
+    if (access := data.access) is not None:
+        store = await in_thread(access.open_cluster)
+        backup = (await in_thread(lambda: catalog.find(store, data.backup))).body
+        report.backup = backup.name
+        async with restored_copy(
+            store,
+            access.keys,
+            backup.name,
+            place,
+            allow_unencrypted=not access.encrypts,
+            record_failure=False,
+            tracker=tracker,
+            stop=stop,
+        ) as copy:
+            report.checked_on = f"{backup.name}, taken {terminal.ago(backup.started)}"
+            if copy.superuser is not None:
+                server = Server.from_url(copy.url)
+                report.checked_on += f" (database {server.database}, role {server.settings['user']})"
+            yield copy
+    elif data.url is not None:
+        async with temporary_folder(place.scratch) as folder:
+            store = open_store(StoreSpec(local=LocalStore(path=str(folder))), stop)
+            task = BackupTask(encryption=False)
+            name, _ = await back_up(Transfer(store, (), tracker, stop), data.url, task, place.scratch, prefer="any")
+            async with restored_copy(store, (), name, place, tracker=tracker, stop=stop) as copy:
+                report.checked_on = "a new copy of the database"
+                yield copy
+    else:
+        async with empty_copy(data.engine or "postgresql", place) as copy:
+            report.checked_on = f"an empty {'SQLite' if data.engine == 'sqlite' else 'PostgreSQL'} database"
+            yield copy

@@ -1,0 +1,66 @@
+"""Format the report of `migrate check` as text, or as Markdown for a pull request. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from matriarch.cli.standalone.migration_report import REHEARSAL_COLUMNS, describe_finding, rehearsal_rows
+from matriarch.cli.terminal import printable, table
+from matriarch.common.errors import MatriarchError
+from matriarch.migrations.check import CheckReport
+
+_LONGEST_COMMENT = 60_000  # GitHub accepts 65,536 characters.
+
+
+def format_text(report: CheckReport, error: MatriarchError | None) -> str:
+    """The error itself goes to stderr."""
+    rows = rehearsal_rows(report.rehearsal) if report.rehearsal else []
+    notes = [*_warnings(report), *(f"not checked: {text}" for text in report.not_checked)]
+    parts = [table(REHEARSAL_COLUMNS, rows) if rows else "", "\n".join(map(printable, notes))]
+    return "\n\n".join(filter(None, [*parts, printable(f"{_verdict(report, error)}. {_basis(report)}").strip()]))
+
+
+def format_markdown(report: CheckReport, error: MatriarchError | None) -> str:
+    parts = [
+        f"### Migration check: {_verdict(report, error).lower()}",
+        _escape(str(error or "")),
+        _escape(_basis(report)),
+    ]
+    if report.rehearsal is not None:
+        head = [name.capitalize() for name in REHEARSAL_COLUMNS]
+        parts.append("\n".join(map(_row, [head, ["---"] * len(head), *rehearsal_rows(report.rehearsal)])))
+    parts += [_section("Warnings", _warnings(report)), _section("Not checked", report.not_checked)]
+    text = "\n\n".join(filter(None, parts))
+    return text if len(text) <= _LONGEST_COMMENT else f"{text[:_LONGEST_COMMENT]}\n\nThe rest is in the JSON output."
+
+
+def _verdict(report: CheckReport, error: MatriarchError | None) -> str:
+    if error is not None:
+        return "Not safe to deploy" if report.rehearsal or report.pending else "Failed"
+    if report.rehearsal is None:
+        return "No migration is pending"
+    return "Passed, with limits" if report.not_checked else "Safe to deploy"
+
+
+def _basis(report: CheckReport) -> str:
+    return report.checked_on and f"Checked on {report.checked_on}."
+
+
+def _warnings(report: CheckReport) -> list[str]:
+    rehearsed = report.rehearsal.migrations if report.rehearsal else ()
+    warnings = [*report.warnings, *(f"{each.name}: {warning}" for each in rehearsed for warning in each.warnings)]
+    return [*map(describe_finding, report.findings), *(f"warning: {warning}" for warning in warnings)]
+
+
+def _section(title: str, lines: Sequence[str]) -> str:
+    return "\n".join([f"**{title}**\n", *(f"- {_escape(line)}" for line in lines)]) if lines else ""
+
+
+def _row(cells: Iterable[str]) -> str:
+    return f"| {' | '.join(map(_escape, cells))} |"
+
+
+def _escape(text: str) -> str:
+    """A name must not become markup. An underscore inside a word is none."""
+    return re.sub(r"[\\`*\[\]<>|~&$]|\b_|_\b", r"\\\g<0>", printable(text))

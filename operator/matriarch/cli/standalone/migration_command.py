@@ -1,0 +1,92 @@
+"""Run `migrate deploy --tool command`: back up, rehearse and compare, then run the tool on the real database."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Collection
+from dataclasses import replace
+from functools import partial
+
+from matriarch.cli import terminal
+from matriarch.cli.standalone.migrate import DeployDisplay
+from matriarch.cli.standalone.migration_backup import MigrationBackup
+from matriarch.cli.standalone.migration_report import format_invalid_indexes, format_rehearsal
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.migrations.database import open_database
+from matriarch.migrations.deploy import DeployProgress
+from matriarch.migrations.other_tools.local_command import NAME, LocalCommand
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.rehearsal import check_rehearsal
+from matriarch.migrations.runner import AppliedMigration
+
+
+def confirm_rehearsal(command: LocalCommand, *, yes: bool) -> None:
+    if command.known is None:
+        terminal.confirm(
+            f"Matriarch cannot test whether {command.words[0]} uses DATABASE_URL. If it does not, the rehearsal will "
+            "migrate the real database. Does it take its database only from DATABASE_URL?",
+            yes=yes,
+        )
+
+
+def deploy(
+    url: str,
+    command: LocalCommand,
+    backup: MigrationBackup | None,
+    *,
+    rehearse: bool,
+    allow_destructive: Collection[str],
+    as_json: bool,
+) -> None:
+    display = DeployDisplay(as_json)
+
+    async def back_up_and_rehearse(backup: MigrationBackup) -> None:
+        name = await display.back_up(backup, url)
+        if rehearse:
+            display.line = lambda: "Rehearsing the command"
+            async with backup.restore(name, url, loopback=True) as copy:
+                rehearsal = await command.rehearse(copy, backup.scratch, sys.stderr.write)
+            if failure := rehearsal.failure:  # The tool's output may have credentials, so it stays out of the JSON.
+                rehearsal = replace(rehearsal, failure=replace(failure, message=failure.error))
+            display.rehearsal = rehearsal
+            display.print(format_rehearsal(rehearsal))
+            check_rehearsal(rehearsal, allow_destructive)
+
+    async def run_command() -> AppliedMigration:
+        display.line = lambda: "Running the command"
+        try:
+            outcome = await command.deploy(url, sys.stderr.write)
+            if outcome.exit_code != 0:
+                raise Refused(outcome.describe(), reason=MigrationReason.COMMAND_FAILED)
+        except Refused as error:
+            if error.reason in (MigrationReason.COMMAND_FAILED, MigrationReason.STATEMENT_TIMEOUT):
+                undo = f" Restoring {display.backup} undoes them, and all writes since." if display.backup else ""
+                error.args = (f"{error} It may have applied some of its migrations.{undo}",)
+            raise
+        return AppliedMigration(NAME, outcome.milliseconds / 1000, atomic=False)
+
+    async def work() -> MatriarchError | None:
+        try:
+            async with open_database(url, create=True) as database, contextlib.AsyncExitStack() as lock:
+                on_wait = partial(display.on_progress, DeployProgress("Waiting"))
+                await lock.enter_async_context(database.deploy_lock(command.timeouts, on_wait))
+                if backup is not None:
+                    await back_up_and_rehearse(backup)
+                if command.known is None:  # It may be Prisma up to 7, which takes the same lock.
+                    await lock.aclose()
+                display.command = await run_command()
+                display.print(f"The command succeeded in {display.command.seconds:.2f} s.")
+                with contextlib.suppress(MatriarchError):  # A lost connection must not hide the outcome.
+                    for warning in format_invalid_indexes(await database.invalid_indexes()):
+                        terminal.note(warning)
+        except MatriarchError as error:
+            return error
+        return None
+
+    stop = None if backup is None else backup.access.stop.set
+    interrupted = "the tool's own history shows which migrations were applied"
+    error = terminal.run(work(), line=display.current_line, stop=stop, interrupted=interrupted)
+    display.finish(error)
+    if error is not None:
+        terminal.fail(error)

@@ -1,0 +1,138 @@
+"""Decide on a copy whether the pending migrations are safe to deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from matriarch.common.errors import Refused
+from matriarch.migrations.database import Database, Timeouts, open_database
+from matriarch.migrations.deploy import DeployFailed, ProgressCallback, deploy, ignore_progress
+from matriarch.migrations.history import HISTORY_TABLES
+from matriarch.migrations.lint import Finding
+from matriarch.migrations.other_tools.local_command import Echo, LocalCommand
+from matriarch.migrations.plan import check_plan, read_plan, refuse_findings
+from matriarch.migrations.public_errors import public_error
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.rehearsal import Rehearsal, check_rehearsal, rehearse
+from matriarch.migrations.restored_copy import Copy
+from matriarch.migrations.source import MigrationSource
+
+_NO_ROWS = (
+    "An empty database cannot show failures that depend on rows, lost or exchanged values, missing privileges or real "
+    "durations. Add --store to check on a backup."
+)
+_NOTHING_NEW = "Destructive statements were not checked, because no migration is marked with --new."
+_NO_STATEMENTS = "Destructive changes were not checked, because a command shows them only on a database with rows."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckOptions:
+    allow_destructive: Collection[str] = ()
+    allow_missing: bool = False
+    new: Collection[str] = ()  # On an empty database, the other migrations count as deployed.
+    timeouts: Timeouts
+    scratch: Path | None = None
+    progress: ProgressCallback = ignore_progress
+    echo: Echo | None = None  # receives errors and a tool's output, which may contain row values
+
+
+@dataclass(slots=True)
+class CheckReport:
+    """What a check has found so far, without row values. The field names are JSON keys."""
+
+    checked_on: str = ""
+    backup: str | None = None
+    pending: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    rehearsal: Rehearsal | None = None
+    warnings: list[str] = field(default_factory=list)
+    not_checked: list[str] = field(default_factory=list)
+
+
+async def check_source(copy: Copy, source: MigrationSource, options: CheckOptions, report: CheckReport) -> None:
+    """Apply the pending files to the copy, and fill in the report. Raises Refused unless they are safe."""
+    async with open_database(copy.url) as database:
+        if is_empty := not await database.read_tables():
+            report.not_checked += [_NO_ROWS] if options.new else [_NO_ROWS, _NOTHING_NEW]
+            if options.new:
+                await _deploy_earlier(database, source, options, report)
+        plan = await read_plan(database, source)
+        report.pending, report.findings = plan.pending, plan.findings
+        report.warnings += plan.warnings
+        report.warnings += [f"{m.name} is older than an applied migration." for m in plan.migrations if m.out_of_order]
+        report.not_checked += [
+            f"{name} is not pending on this copy." for name in options.new if name not in plan.pending
+        ]
+        report.not_checked += await _other_schemas(database, HISTORY_TABLES[source.tool])
+        # The history has the errors of earlier deploys, which may quote rows.
+        history = tuple(replace(each, error="`matriarch migrate status` shows why.") for each in plan.migrations)
+        check_plan(replace(plan, migrations=history), plan.pending, allow_missing=options.allow_missing)
+        if not plan.pending:
+            return
+        rehearsal = await rehearse(
+            database,
+            source,
+            timeouts=options.timeouts,
+            progress=options.progress,
+            scratch=options.scratch,
+            original_url=None if is_empty else copy.original_url,
+        )
+    if rehearsal.failure is not None and options.echo is not None:
+        options.echo(f"{rehearsal.failure.error}\n")
+    if not is_empty:
+        rehearsal = _without_values(rehearsal, "\n".join(file.sql for file in source.files))
+        # The rehearsal shows what these statements really did.
+        report.findings = tuple(f for f in plan.findings if f.kind != "Destructive" or rehearsal.failure)
+    _judge(rehearsal, options, report)
+    if is_empty:
+        refuse_findings(plan.findings, options.allow_destructive)
+
+
+async def check_command(copy: Copy, command: LocalCommand, options: CheckOptions, report: CheckReport) -> None:
+    """Like `check_source`, for the project's own tool."""
+    async with open_database(copy.url) as database:
+        if not await database.read_tables():
+            report.not_checked += [_NO_ROWS, _NO_STATEMENTS]
+    _judge(_without_values(await command.rehearse(copy, options.scratch, options.echo)), options, report)
+
+
+async def _other_schemas(database: Database, history: str) -> list[str]:
+    """Without the application's URL, the migrations may start from scratch beside the schema that has the data."""
+    if database.engine == "sqlite" or await database.read_history(history) is not None:
+        return []
+    schemas = await database.query(f"SELECT schemaname FROM pg_tables WHERE tablename = '{history}' LIMIT 3")  # noqa: S608
+    return [
+        f"Schema {name} has a migration history. To check it, add --url with ?schema={name}." for (name,) in schemas
+    ]
+
+
+async def _deploy_earlier(
+    database: Database, source: MigrationSource, options: CheckOptions, report: CheckReport
+) -> None:
+    earlier = replace(source, files=tuple(file for file in source.files if file.name not in options.new))
+    names = [file.name for file in earlier.files]
+    try:
+        await deploy(database, earlier, allow_destructive=names, timeouts=options.timeouts, progress=options.progress)
+    except DeployFailed as failed:
+        _judge(Rehearsal((), failed.failure), options, report)
+
+
+def _without_values(rehearsal: Rehearsal, sql: str = "") -> Rehearsal:
+    if rehearsal.failure is None:
+        return rehearsal
+    cause = public_error(rehearsal.failure, sql)
+    return replace(rehearsal, failure=replace(rehearsal.failure, error=cause, message=cause))
+
+
+def _judge(rehearsal: Rehearsal, options: CheckOptions, report: CheckReport) -> None:
+    report.rehearsal = rehearsal
+    for migration in rehearsal.migrations:
+        report.not_checked += [f"The rows of {table} cannot be read." for table in migration.not_compared]
+    if (failure := rehearsal.failure) is not None:
+        raise Refused(
+            f"Migration {failure.migration} failed on the copy. {failure.error}.",
+            reason=MigrationReason.REHEARSAL_FAILED,
+        )
+    check_rehearsal(rehearsal, options.allow_destructive, unique=True)

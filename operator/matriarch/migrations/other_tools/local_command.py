@@ -1,0 +1,196 @@
+"""Run the user's own migration tool as a child process, on a copy or on the real database.
+
+A tool that ignores DATABASE_URL would migrate the real database during a rehearsal. So a known tool first runs its
+read-only command, which must open the copy. That alone proves too little, because the application's code may connect
+while the tool uses another URL. A column of the copy's history table is therefore renamed meanwhile, and the command
+must fail because of it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shlex
+import signal
+import tempfile
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from subprocess import DEVNULL
+from urllib.parse import urlencode
+
+from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.migrations import command_tool
+from matriarch.migrations.command_tool import CommandOutcome, end_sessions, libpq_environment
+from matriarch.migrations.database import Timeouts, open_database
+from matriarch.migrations.known_tools import KnownTool, recognise_command
+from matriarch.migrations.other_tools.django_settings import redirected_settings
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.rehearsal import Rehearsal
+from matriarch.migrations.restored_copy import Copy
+from matriarch.postgres.sql import quote
+from matriarch.sql.server import Server
+
+NAME = "command"  # stands for the name of the migration
+_KEPT_OUTPUT = 16_000  # characters
+_STOP_WITHIN = 10  # seconds
+_TLS_SETTINGS = ("sslmode", "sslrootcert", "sslcert", "sslkey")
+
+Echo = Callable[[str], object]
+
+
+@dataclass(frozen=True, slots=True)
+class LocalCommand:
+    words: tuple[str, ...] = field(repr=False)
+    folder: Path
+    timeouts: Timeouts  # `statement` also limits the whole command
+    given_url: str = field(default="", repr=False)  # The copy's URL gets its scheme, which may select a driver.
+    redirects_django: bool = False
+
+    @property
+    def known(self) -> KnownTool | None:
+        return found[0] if (found := recognise_command(self.words)) else None
+
+    async def deploy(self, url: str, echo: Echo) -> CommandOutcome:
+        return await self._run(self.words, url, echo, is_copy=False)
+
+    async def rehearse(self, copy: Copy, scratch: Path | None, echo: Echo | None) -> Rehearsal:
+        """The caller needs the user's consent unless the tool is `known`. Raises Refused (CopyNotReached)."""
+        if found := recognise_command(self.words):
+            await self._require_copy_is_reached(copy, *found)
+
+        async def run() -> CommandOutcome:
+            outcome, opened = await self._run_on_copy(self.words, copy, echo)
+            if outcome.exit_code == 0 and not opened:
+                raise Refused(
+                    "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated "
+                    "another database: check that one, and make the command use DATABASE_URL.",
+                    reason=MigrationReason.COPY_NOT_REACHED,
+                )
+            return outcome
+
+        return await command_tool.rehearse(copy, NAME, run, scratch)
+
+    async def _require_copy_is_reached(self, copy: Copy, tool: KnownTool, status: Sequence[str]) -> None:
+        async with _unreadable_history(copy, tool) as has_history:
+            outcome, opened = await self._run_on_copy(status, copy, None)
+        output = (outcome.output or "").strip()
+        missed_the_column = outcome.exit_code != 0 and tool.history_column in output
+        if opened and (missed_the_column if has_history else outcome.exit_code == 0):
+            return
+        last_lines = re.sub(r"://\S*@", "://", " ".join(output.splitlines()[-3:]))[-400:]
+        failure = f" It exited with code {outcome.exit_code}: {last_lines}" if outcome.exit_code else ""
+        raise Refused(
+            f"{tool.name}'s read-only command `{shlex.join(tool.status)}` did not read the copy at DATABASE_URL, so a "
+            f"rehearsal could migrate the real database. No migration was run. {tool.advice}.{failure}",
+            reason=MigrationReason.COPY_NOT_REACHED,
+        )
+
+    async def _run_on_copy(self, words: Sequence[str], copy: Copy, echo: Echo | None) -> tuple[CommandOutcome, bool]:
+        """Also return whether the command opened the copy."""
+        if copy.superuser is not None:
+            sessions = await end_sessions(copy)
+            outcome = await self._run(words, copy.url, echo, is_copy=True)
+            return outcome, await end_sessions(copy) > sessions
+        # In WAL mode, even a reader creates files beside the database, which changes the folder's modification time.
+        async with open_database(copy.url) as database:
+            await database.query("PRAGMA journal_mode = WAL")
+        folder = sqlite_path(copy.url).parent
+        os.utime(folder, (0, 0))
+        outcome = await self._run(words, copy.url, echo, is_copy=True)
+        return outcome, folder.stat().st_mtime > 0
+
+    async def _run(self, words: Sequence[str], url: str, echo: Echo | None, *, is_copy: bool) -> CommandOutcome:
+        environment = self._environment(url, is_copy=is_copy)
+        with contextlib.ExitStack() as stack:
+            if self.redirects_django:
+                environment |= stack.enter_context(redirected_settings(self.folder, is_copy=is_copy))
+            return await _run_process(words, self.folder, environment, self.timeouts.statement, echo)
+
+    def _environment(self, url: str, *, is_copy: bool) -> dict[str, str]:
+        hidden = ("BACKUP_ENCRYPTION_KEY", "PG") if is_copy else ("BACKUP_ENCRYPTION_KEY",)
+        variables = {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
+        variables |= libpq_environment(url, self.timeouts)
+        scheme = unwrap_url(self.given_url).partition(":")[0]
+        if is_sqlite_url(url):
+            prefix = self.known.sqlite_prefix if self.known else "sqlite:///" if scheme == "sqlite" else "file:"
+            tool_url = f"{prefix}{sqlite_path(url)}"
+        elif is_copy:
+            server = Server.from_url(url)
+            tool_url = url.partition("?")[0]
+            if scheme.startswith("postg"):
+                tool_url = scheme + tool_url.removeprefix("postgresql")
+            if re.search(r"[?&]schema=", self.given_url):  # Only Prisma accepts it. PGOPTIONS has it for the others.
+                tool_url += "?" + urlencode({"schema": server.schema})
+            variables["PGSSLROOTCERT"] = server.settings["sslrootcert"]
+            variables.setdefault("NODE_EXTRA_CA_CERTS", server.settings["sslrootcert"])
+        else:
+            tool_url, settings = unwrap_url(url), Server.from_url(url).settings
+            variables |= {f"PG{name.upper()}": settings[name] for name in _TLS_SETTINGS if name in settings}
+        # Projects behind a pooler migrate through DIRECT_URL. Other variables may repeat the real URL.
+        aliases = [name for name, value in variables.items() if value and value == self.given_url]
+        return variables | dict.fromkeys(["DATABASE_URL", "DIRECT_URL", *aliases], tool_url)
+
+
+@contextlib.asynccontextmanager
+async def _unreadable_history(copy: Copy, tool: KnownTool) -> AsyncIterator[bool]:
+    """Rename a column of the tool's history during the block. Yield whether the copy has that history."""
+
+    async def rename(old: str, new: str) -> bool:
+        async with open_database(copy.url) as database:
+            tables = [
+                quote(*filter(None, (table.schema, table.name)))
+                for table in await database.read_tables()
+                if table.label.removeprefix(f"{database.schema}.") in tool.history_tables
+                and any(column.name == old for column in table.columns)
+            ]
+            for table in tables:
+                await database.query(f"ALTER TABLE {table} RENAME COLUMN {old} TO {new}")
+        return bool(tables)
+
+    yield await rename(tool.history_column, "hidden_by_matriarch")
+    await rename("hidden_by_matriarch", tool.history_column)
+
+
+async def _run_process(
+    words: Sequence[str], folder: Path, environment: Mapping[str, str], timeout: float, echo: Echo | None
+) -> CommandOutcome:
+    """Run the program in a process group of its own, which ends with it. Raises Refused."""
+    started, output = time.monotonic(), ""
+    # A pipe would stay open while a daemon that the command has started lives.
+    with tempfile.NamedTemporaryFile() as log, open(log.name, errors="replace") as reader:  # noqa: ASYNC230, PTH123
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *words, cwd=folder, env=environment, stdin=DEVNULL, stdout=log, stderr=log, start_new_session=True
+            )
+        except OSError as error:
+            raise Refused(
+                f"Cannot run {words[0]}: {error.strerror}. Install the project's packages, or give another command "
+                "with --tool command -- COMMAND.",
+                reason=Reason.BAD_SPEC,
+            ) from None
+        try:
+            async with asyncio.timeout(timeout or None):
+                while True:
+                    code, text = process.returncode, reader.read()
+                    output = (output + text)[-_KEPT_OUTPUT:]
+                    if text and echo is not None:
+                        echo(text)
+                    if code is not None:
+                        return CommandOutcome(code, round((time.monotonic() - started) * 1000), output)
+                    await asyncio.sleep(command_tool.POLL_INTERVAL)
+        except TimeoutError:
+            raise Refused(
+                f"The command was stopped after {timeout:g} s. Raise --statement-timeout if it needs longer.",
+                reason=MigrationReason.STATEMENT_TIMEOUT,
+            ) from None
+        finally:
+            for number in (signal.SIGTERM, signal.SIGKILL):
+                with contextlib.suppress(ProcessLookupError, PermissionError, TimeoutError):
+                    os.killpg(process.pid, number)
+                    await asyncio.wait_for(process.wait(), _STOP_WITHIN)

@@ -1,0 +1,67 @@
+"""Describe a failed migration without row values, for a report that others can read. Pure.
+
+A failed cast, a RAISE or a tool's traceback can quote any row. Only the part of an error that has a known form is kept.
+"""
+
+from __future__ import annotations
+
+import re
+
+from matriarch.migrations.reasons import MigrationReason
+from matriarch.migrations.restored_copy import NO_FOREIGN_SERVERS
+from matriarch.migrations.runner import Failure
+
+_NAME = r'"[^"\n]{1,63}"'
+_CATALOG_NAMES_ONLY = re.compile("|".join((
+    rf"column {_NAME} of (relation|table) {_NAME} contains null values",
+    rf"null value in column {_NAME} of relation {_NAME} violates not-null constraint",
+    rf"(duplicate|conflicting) key value violates (unique|exclusion) constraint {_NAME}",
+    rf"(new row for relation|\w+ or \w+ on table) {_NAME} violates (check|foreign key) constraint {_NAME}",
+    rf"could not create (unique index|exclusion constraint) {_NAME}",
+    rf"check constraint {_NAME} of relation {_NAME} is violated by some row",
+    rf"column {_NAME} cannot be cast automatically",
+    rf"query would be affected by row-level security policy for table {_NAME}",
+    rf"extension {_NAME} is not available",
+    r"invalid input (syntax for type|value for enum) \w+|value too long for type [a-z ]+\(\d+\)",
+    r"(permission denied for|must be owner of) \w+ \w+|cannot drop [\w .\"]+ because other objects depend on it",
+    r"out of range|numeric field overflow|division by zero|due to (lock|statement) timeout",
+    # SQLite
+    r"(UNIQUE|NOT NULL) constraint failed: \w+\.\w+(, \w+\.\w+)*|(UNIQUE|NOT NULL|CHECK|FOREIGN KEY) constraint failed",
+    r"Cannot add a (NOT NULL column with default value NULL|column with non-constant default|UNIQUE column)",
+    r"rows would violate a foreign key: \d+ in \w+|datatype mismatch|malformed JSON",
+    r"table \w+ has \d+ columns but \d+ values were supplied",
+)))  # fmt: skip
+# These quote the statement, which dynamic SQL may have built from a row.
+_QUOTES_STATEMENT = re.compile(
+    rf"(?:column|relation|table|type|index|constraint|schema|role|function) (?P<a>{_NAME}|[\w.]+)(?:\([\w ,]*\))?"
+    rf"(?: of relation {_NAME})? (?:does not exist|already exists)"
+    rf"|syntax error at or near (?P<b>{_NAME})|near (?P<c>{_NAME}): syntax error"
+    r"|(?:no such \w+:|duplicate column name:|has no column named) (?P<d>\"?[\w.]+\"?)"
+)
+_FOREIGN_SERVER = re.compile(
+    rf"{NO_FOREIGN_SERVERS}|could not connect to server {_NAME}|could not establish connection|has no handler"
+)
+
+
+def public_error(failure: Failure, sql: str = "") -> str:
+    """Return the cause of the failure. `sql` is the text of the migration, whose words are no secret."""
+    if failure.reason == MigrationReason.COMMAND_FAILED:
+        output = failure.message.replace('\\"', '"')  # It may be JSON.
+        return f"{failure.error}: {_known_part(output, sql)}"
+    place = f"Line {failure.line}: " if failure.line else ""
+    state = re.search(r" \(SQLSTATE \w{5}\)", failure.error)
+    is_timeout = failure.reason == MigrationReason.STATEMENT_TIMEOUT
+    cause = "a statement timed out" if is_timeout else _known_part(failure.error, sql)
+    return f"{place}{cause}{state[0] if state else ''}"
+
+
+def _known_part(text: str, sql: str) -> str:
+    if found := _CATALOG_NAMES_ONLY.search(text):
+        return found[0]
+    if _FOREIGN_SERVER.search(text):
+        return "it uses a foreign server, which a copy cannot reach"
+    if found := _QUOTES_STATEMENT.search(text):
+        name = found[found.lastgroup or 0]
+        is_public = all(part in sql.lower() for part in name.strip('"').lower().removeprefix("main.").split("."))
+        return found[0] if is_public else found[0].replace(name, "…")
+    return "its message may quote a row, so only --show-errors prints it"

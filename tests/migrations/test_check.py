@@ -1,0 +1,115 @@
+"""`matriarch migrate check` on SQL files."""
+
+from __future__ import annotations
+
+import re
+import socket
+
+import pytest
+
+from dev import conda
+from dev.host import PROJECT, run
+from matriarch.migrations.comparison.scratch import Scratch
+from tests.install.test_release import ACTIONLINT
+from tests.migrations.checks import check, matriarch
+
+SECRET = "ada@example.org"
+START = f"""
+    CREATE TABLE guest (id integer PRIMARY KEY, mail text, note text); CREATE UNIQUE INDEX guest_mail ON guest (mail);
+    INSERT INTO guest VALUES (1, '{SECRET}', 'x'), (2, 'b', 'x');
+    CREATE TABLE visit (id integer PRIMARY KEY); INSERT INTO visit VALUES (1);
+"""
+
+
+@pytest.mark.core
+def test_a_backup_shows_failures_and_losses_without_the_database(sqlite):
+    sqlite.prepare(START)
+    matriarch(sqlite, "backup", "--url", sqlite.url, "--store", "store")
+    (sqlite.root / "dev.db").unlink()
+    assert check(sqlite, "--store", "store")["pending"] == []
+    exchange = """CREATE TABLE new (id integer PRIMARY KEY, note text, mail text); INSERT INTO new SELECT * FROM guest;
+                  DROP TABLE guest; ALTER TABLE new RENAME TO guest"""
+    for sql, allowed, reason in (
+        ("ALTER TABLE guest ADD age integer", "2:none", None),
+        ("CREATE UNIQUE INDEX one_note ON guest (note)", "2", "RehearsalFailed"),
+        ("DROP INDEX guest_mail", "2:none", "DestructiveMigration"),
+        (exchange, "2:guest.guest_mail", "DestructiveMigration"),
+        ("ALTER TABLE guest DROP note", "2:guest.note", None),
+        ("ALTER TABLE guest DROP note; DELETE FROM visit", "2:guest.note", "DestructiveMigration"),
+    ):
+        sqlite.add("2", sql)
+        check(sqlite, "--store", "store", "--allow-destructive", allowed, reason=reason)
+    markdown = matriarch(sqlite, "migrate", "check", "--store", "store", "-o", "markdown", expect=1).stdout
+    assert re.search(r"(?m)^\| 2 \|.*guest\.note", markdown)
+    assert not (sqlite.root / "dev.db").exists()
+
+
+def test_a_url_is_copied_and_only_touched_tables_are_read(project, monkeypatch):
+    read, store = set(), Scratch.store
+    monkeypatch.setattr(
+        Scratch, "store", lambda self, reader, table: read.add(table.label) or store(self, reader, table)
+    )
+    project.prepare(START, "ALTER TABLE guest RENAME TO person", "DELETE FROM person WHERE id = 2")
+    report = check(project, "--url", project.url, "--scratch", "scratch", reason="DestructiveMigration")
+    renamed, deleted = report["rehearsal"]["migrations"]
+    assert (renamed["losses"], [loss["rows"] for loss in deleted["losses"]]) == ([], [1])
+    assert renamed["lock"]["mode"] in ("AccessExclusiveLock", "DatabaseWriteLock")
+    assert read == {"guest", "person"}
+    assert (project.plan().pending, list((project.root / "scratch").iterdir())) == (("2", "3"), [])
+
+
+def test_only_show_errors_prints_a_row(project):
+    failing = {"sqlite": "SELECT json_extract('{}', mail) FROM guest", "postgresql": "SELECT mail::int FROM guest"}
+    project.prepare(START, failing[project.engine])
+    matriarch(project, "backup", "--url", project.url, "--store", "store")
+    arguments = ("migrate", "check", "--store", "store")
+    assert SECRET not in matriarch(project, *arguments, "-o", "json", expect=1).output
+    shown = matriarch(project, *arguments, "--show-errors", expect=1)
+    assert (SECRET in shown.stdout, SECRET in shown.stderr) == (False, True)
+
+
+def test_an_empty_database_fails_only_for_new_destructive_files(project):
+    project.add("1", "CREATE TABLE guest (id integer, old text, note text)")
+    project.add("2", "ALTER TABLE guest DROP old")
+    project.add("3", "ALTER TABLE guest DROP note")
+    new = ("--new", "prisma/migrations/3/migration.sql", "--new", "prisma/migrations/migration_lock.toml")
+    assert check(project, *new, reason="DestructiveMigration")["pending"] == ["3"]
+    assert check(project, *new, "--allow-destructive", "3:guest.note", "--empty", project.engine)["not_checked"]
+    check(project, "--new", "4", reason="BadSpec")
+
+
+def test_a_copy_reaches_no_foreign_server(postgresql):
+    project = postgresql.as_superuser()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        project.prepare(
+            f"""{START} CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink;
+            CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw
+                OPTIONS (host '127.0.0.1', port '{port}', connect_timeout '2');
+            CREATE USER MAPPING FOR postgres SERVER other; CREATE FOREIGN TABLE remote (id int) SERVER other""",
+            f"""DO $$ BEGIN PERFORM dblink_exec('host=127.0.0.1 port={port}', 'SELECT 1');
+                EXCEPTION WHEN connection_exception THEN END $$""",
+            "DELETE FROM remote",
+        )
+        report = check(project, "--url", project.url, "--statement-timeout", "20", reason="RehearsalFailed")
+        assert report["rehearsal"]["failure"]["migration"] == "3"
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
+
+
+def test_a_physical_backup_is_checked_as_the_role_that_migrates(postgresql, server):
+    postgresql.prepare(START, "DELETE FROM guest WHERE id = 1 AND current_user = 'app'")
+    source = ("--url", server.url(), "--method", "physical", "--pgdata", server.folder / "data")
+    matriarch(postgresql, "backup", *source, "--store", "store")
+    ((name,),) = postgresql.sql("SELECT current_database()")
+    check(postgresql, "--store", "store", "--database", name, reason="DestructiveMigration")
+
+
+def test_the_recipe_passes_actionlint(tmp_path):
+    if not conda.at_hand():
+        pytest.skip("actionlint comes from conda-forge, which needs micromamba on Linux x86-64")
+    (recipe,) = re.findall(r"(?s)```yaml\n(.*?)```", (PROJECT / "docs/schema/pull-requests.md").read_text())
+    (tmp_path / "recipe.yaml").write_text(recipe)
+    conda.fetch(ACTIONLINT, tmp_path)
+    assert run(tmp_path / "actionlint", tmp_path / "recipe.yaml", timeout=60) == ""
