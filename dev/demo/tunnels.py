@@ -50,7 +50,7 @@ def _listening(command: Sequence[str], kubeconfig: Path) -> Iterator[int]:
             if process.poll() is not None:
                 raise DevError(f"`{' '.join(command)}` failed: {output().strip()[-2000:]}")
             # An error message can contain the address of an API server on the loopback interface.
-            return re.search(rf"^(?:Forwarding from |postgresql://\S*@){re.escape(HOST)}:(\d+)\D", output(), re.M)
+            return re.search(r"^(?:Forwarding from |postgresql://\S*@)[\w.]+:(\d+)\D", output(), re.M)
 
         try:
             yield int(wait("a local port", printed_port, timeout=60, poll=0.1, show=output)[1])

@@ -13,7 +13,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import quote
 
@@ -30,6 +30,9 @@ from matriarch.resources.names import app_secret
 
 # These variables would send psql elsewhere, or override the password or the TLS settings.
 _CONFLICTING = ("PGHOSTADDR", "PGSERVICE", "PGPASSWORD", "PGREQUIRESSL", "PGTARGETSESSIONATTRS", "PGSSLCRL")
+_VERIFIED = "sslmode=verify-full&sslrootcert="
+# For node-postgres, `require` means `verify-full`. libpq lacks `no-verify`, but `ssl=true` replaces it with `require`.
+_UNVERIFIED = "sslmode=no-verify&ssl=true"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,10 +42,26 @@ class Login:
     password: str | None = field(default=None, repr=False)
     ca: str = ""
 
-    def url(self, port: int) -> str:
+    def url(self, port: int, ca_file: Path | None) -> str:
+        """Return a URL that libpq, node-postgres and Prisma all accept. The operator's certificates name localhost."""
         password = "" if self.password is None else f":{quote(self.password, safe='')}"
         user, database = quote(self.user, safe=""), quote(self.database, safe="")
-        return f"postgresql://{user}{password}@{HOST}:{port}/{database}?sslmode=require"
+        host, tls = (HOST, _UNVERIFIED) if ca_file is None else ("localhost", _VERIFIED + quote(str(ca_file)))
+        return f"postgresql://{user}{password}@{host}:{port}/{database}?{tls}"
+
+
+def save_ca(cluster: Object, ca: str) -> Path | None:
+    """Save the CA at a path that stays the same for this cluster. Return None if clients cannot verify localhost."""
+    if not ca or (cluster["spec"].get("tls") or {}).get("secretName"):
+        return None
+    try:
+        folder = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "matriarch" / "ca"
+        folder.mkdir(parents=True, exist_ok=True)
+        file = folder / f"{cluster['metadata']['name']}-{cluster['metadata']['uid'][:8]}.crt"
+        file.write_text(ca, encoding="utf-8")
+    except (OSError, RuntimeError):  # There is no writable home directory.
+        return None
+    return file
 
 
 def require_server(cluster: Object, *, replica: bool) -> None:
@@ -86,17 +105,20 @@ def connect(
             login = await read_login(kube, here, name)
         else:
             with contextlib.suppress(MatriarchError):  # After a rotation, only the Secret has the user name.
-                login = Login((await read_login(kube, here, name)).user, login.database)
+                login = replace(await read_login(kube, here, name), password=None)
+        ca_file = save_ca(cluster, login.ca)
         tunnel = Tunnel(kube, here, name, replica=replica, timeout=timeout, verbose=True)
         async with tunnel.listen(port) as bound:
             if as_json:
                 fields = {"host": HOST, "port": bound, "user": login.user, "database": login.database}
                 fields |= {"password": login.password} if show_password else {}
-                show(json.dumps({**fields, "url": login.url(bound), "instance": tunnel.pod}))
+                show(json.dumps({**fields, "url": login.url(bound, ca_file), "instance": tunnel.pod}))
             else:
-                show(login.url(bound))
+                show(login.url(bound, ca_file))
             sys.stdout.flush()
             note(printable(f"{HOST}:{bound} leads to the {tunnel.role} of {name}, now {tunnel.pod}. Ctrl-C closes it."))
+            if ca_file is None:
+                note("The URL does not verify the certificate. If a driver rejects it, use ?sslmode=require instead.")
             if not show_password:
                 note(f"The password is in the Secret {app_secret(name)}. --show-password adds it to the URL.")
             await asyncio.Event().wait()
@@ -151,7 +173,7 @@ def psql_environment(inherited: Mapping[str, str], login: Login, port: int, fold
         "PGUSER": login.user,
         "PGDATABASE": login.database,
         "PGPASSFILE": str(passwords),
-        "PGSSLMODE": "verify-ca",  # the certificate has only in-cluster names
+        "PGSSLMODE": "verify-ca",  # a certificate from spec.tls need not name this host
         "PGSSLROOTCERT": str(ca),
         "PGGSSENCMODE": "disable",
     }
