@@ -29,6 +29,20 @@ def owner_restore(sample: Sample, source: SqlServer, target: SqlServer, folder: 
     source.sql(sample.writes)
 
 
+def copy(sample: Sample, source: SqlServer, target: SqlServer, folder: Path, *, scrub: bool) -> None:
+    """The second run refreshes the copy. A script that changes nothing must leave no trace."""
+    sample.configure(target)
+    target.create_database()
+    target.sql(sample.superuser, "postgres")
+    (script := folder / "scrub.sql").write_text("SELECT 1")
+    command = ("copy", "--url", source.url(), "--to", target.url(), *(("--scrub", script) if scrub else ()))
+    matriarch(*command)
+    source.sql(sample.writes)
+    matriarch(*command)
+    target.sql("COMMENT ON DATABASE shop IS NULL")
+    assert_same(target.contents(), source.contents())
+
+
 def table_restore(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     names = source.names("relkind IN ('r', 'p')")
     before = source.sql(";".join(ROWS % name for name in names), "postgres")
@@ -90,6 +104,8 @@ PATHS = {
     "directory": partial(superuser_restore, form="directory"),
     "owner_plain": partial(owner_restore, form="plain"),
     "owner_directory": partial(owner_restore, form="directory"),
+    "copy": partial(copy, scrub=False),
+    "scrubbed_copy": partial(copy, scrub=True),
     "tables": table_restore,
     "rehearsal": rehearsal,
     "import": online_import,

@@ -15,6 +15,7 @@ from matriarch.cli.commands import (
     cluster,
     completion,
     connect,
+    copy,
     dashboard,
     demo,
     import_settings,
@@ -108,6 +109,7 @@ app.add_section("Back up and restore", {
 app.add_section("Work with schema and data", {
     "psql": connect.psql,
     "connect": connect.connect,
+    "copy": copy.copy,
     "move": move.move,
     "maintain": maintain.maintain,
     "migrate": migrate_app,

@@ -1,0 +1,1 @@
+"""Make and refresh copies of a database for development and staging, optionally scrubbed."""

@@ -1,0 +1,170 @@
+"""Copy one database of a logical backup, as a variant of the owner's restore.
+
+One transaction drops the earlier copy, loads and compares the backup, scrubs it and refreshes the materialized views.
+A superuser takes the same path, because the superuser's restore creates roles and commits as it goes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import asyncpg
+
+from matriarch.backup.postgresql.databases import BEFORE
+from matriarch.backup.postgresql.load import target
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.owner.loader import SchemaLoader
+from matriarch.backup.postgresql.owner.plan import RestoreScope
+from matriarch.backup.postgresql.owner.replaced import SchemaObject
+from matriarch.backup.postgresql.owner.restore import SchemaRestore, restore_schemas
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.copies.postgresql_destination import (
+    OPERATOR_SCHEMAS,
+    OWN_LARGE_OBJECTS,
+    DatabaseIdentity,
+    read_destination,
+)
+from matriarch.copies.postgresql_loader import SCHEDULERS, CopyLoader, CopyRoles
+from matriarch.copies.postgresql_scrub import Scrub
+from matriarch.copies.request import CopyRequest, source_error
+from matriarch.copies.script import ScrubScript
+from matriarch.jobs.spec import RestoreTask
+from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
+from matriarch.postgres.sql import quote
+from matriarch.repository.manifest_body import Database
+from matriarch.sql.application import adopt_sql
+from matriarch.sql.roles import StoredSetting, read_stored_settings
+from matriarch.sql.server import NoDatabase, Server, ServerFacts, read_server_facts
+
+SESSION_NAME = "matriarch copy"
+_OWNER = """
+    SELECT CASE current_setting('is_superuser') WHEN 'on' THEN pg_get_userbyid(datdba) ELSE current_user END
+    FROM pg_database WHERE datname = current_database()
+"""
+_STOP_PARTMAN = """
+    SELECT format('UPDATE %s.part_config SET automatic_maintenance = ''off''', extnamespace::regnamespace)
+    FROM pg_extension WHERE extname = 'pg_partman'
+"""
+_KEPT_ROWS = re.compile(rf".*{BEFORE}[0-9a-f]{{10}}")  # a schema with the rows that a restore replaced
+_SOURCE_ONLY_SETTING = re.compile(r"role|default_transaction_read_only|(matriarch|pgaudit)\..*|\w+_preload_libraries")
+
+
+async def check_destination(
+    server: Server, source: DatabaseIdentity, source_major: int, *, confirmed: bool
+) -> tuple[Server, ServerFacts]:
+    """Return the server with a database that exists, and its facts. Raises MatriarchError, or NeedsConfirmation."""
+    assert server.database is not None
+    try:
+        async with server.session(server.database, name=SESSION_NAME) as session:
+            facts = await read_server_facts(session)
+            (await read_destination(session)).check(source, server.address, confirmed=confirmed)
+    except NoDatabase:
+        name, server = server.database, replace(server, settings={**server.settings, "dbname": "postgres"})
+        async with server.session("postgres", name=SESSION_NAME) as session:
+            facts = await read_server_facts(session)
+            may_create = await session.fetchval("SELECT rolcreatedb FROM pg_roles WHERE rolname = current_user")
+        if (facts.system_identifier, name) == source:
+            raise source_error(f"Database {name} at {server.address}") from None
+        if not (may_create or facts.superuser):
+            raise Refused(
+                f"There is no database {name} at {server.address}, and this role cannot create one. Create it with "
+                "this role as its owner.",
+                reason=Reason.PERMISSION_DENIED,
+            ) from None
+    if facts.role != "primary":
+        raise Refused("The destination is a replica. Copy into the primary.", reason=Reason.TARGET_IS_REPLICA)
+    if facts.major < source_major:
+        raise Refused(
+            f"The destination runs PostgreSQL {facts.major}. Use the source's version, {source_major}, or a later one.",
+            reason=Reason.VERSION_UNSUPPORTED,
+        )
+    return server, facts
+
+
+async def copy(request: CopyRequest, database: Database, destination: Server) -> tuple[int, int]:
+    """Return the numbers of tables and rows before the scrub. Raises MatriarchError, leaving the earlier copy."""
+    assert destination.database is not None
+    origin = request.backup.body.origin
+    source = DatabaseIdentity(origin.system_identifier, database.name)
+    server, facts = await check_destination(destination, source, origin.major, confirmed=request.confirmed)
+    task = RestoreTask(backup=request.backup.body.name, mode="in-place", restore_id="copy")
+    restore = RestoreRequest(
+        store=request.store, servers=[server], keys=(), task=task, tracker=request.tracker, stop=request.stop
+    )
+    steps = partial(_CopySteps, request, source)
+    done = await restore_schemas(restore, server, facts, request.backup, database, destination.database, steps)
+    return done.tables, done.rows
+
+
+class _CopySteps(SchemaRestore):
+    def __init__(self, request: CopyRequest, source: DatabaseIdentity, *arguments: Any, **more: Any) -> None:
+        super().__init__(*arguments, **more)
+        self._request, self._source = request, source
+        self._owner, self._stale_schemas = "", set[str]()
+
+    async def _read_scope(self) -> tuple[RestoreScope, list[SchemaObject]]:
+        await self._session.execute(adopt_sql({"client_connection_check_interval": "1s"}))  # to roll back after a kill
+        destination = await read_destination(self._session)  # again, now that the restore lock is held
+        destination.check(self._source, self._server.address, confirmed=self._request.confirmed)
+        self._owner = await self._session.fetchval(_OWNER)
+        roles = CopyRoles(self._owner, await target.roles(self._session))
+        self._loader = partial(CopyLoader, roles=roles, for_scrub=self._request.scrub is not None)
+
+        scope, _ = await super()._read_scope()
+        self.warnings.clear()  # Unlike a restore, a copy also replaces the schemas that the backup lacks.
+        omitted = OPERATOR_SCHEMAS | {SCHEDULERS[name] for name in self._database.extensions if name in SCHEDULERS}
+        saved = {name for name in self._contents.schemas - omitted if not _KEPT_ROWS.fullmatch(name)}
+        self._warn("These schemas were not copied, because other roles own them here", list(saved - scope.schemas))
+        self._warn("These schemas were not copied, because they were unreadable", list(self._database.omitted_schemas))
+        self._stale_schemas = {each.schema for each in destination.objects} - saved
+        return replace(scope, schemas=scope.schemas & saved), destination.objects
+
+    async def _clear(self, objects: list[SchemaObject]) -> tuple[str, ...]:
+        await super()._clear(objects)
+        await self._session.execute(f"SELECT lo_unlink(oid) FROM {OWN_LARGE_OBJECTS}")  # noqa: S608
+        for schema in self._stale_schemas:
+            with contextlib.suppress(asyncpg.DependentObjectsStillExistError, asyncpg.InsufficientPrivilegeError):
+                async with self._session.transaction():
+                    await self._session.execute(f"DROP SCHEMA {quote(schema)}")
+        return ()
+
+    async def _finish(self, loader: SchemaLoader, scope: RestoreScope, untouched: set[tuple[str, str]]) -> Database:
+        assert isinstance(loader, CopyLoader)
+        await self._session.execute(set_sql({**TEXT_OUTPUT, "search_path": ""}))
+        loaded = await self._compare(scope, untouched | loader.without_rows)
+        if self._request.scrub is not None:
+            await self._scrub(self._request.scrub, loader)
+        mark = (await read_destination(self._session)).mark_sql()
+        last = [*await self._database_statements(), *await self._names(_STOP_PARTMAN), mark]
+        self.warnings += await loader.finish(last)
+        if (await read_destination(self._session)).copied_schemas is None:
+            self.warnings.append("Only the database's owner can mark it as a copy, so a refresh needs --yes.")
+        return loaded
+
+    async def _scrub(self, script: ScrubScript, loader: CopyLoader) -> None:
+        self._tracker.step("Scrubbing")
+        settings = loader.settings.for_rows()
+        # The script creates its own objects in the first schema of the path.
+        first = f"{quote(self._server.schema)}, " if self._server.schema else ""
+        settings["search_path"] = first + settings["search_path"].removeprefix("pg_catalog, ")
+        scrub = Scrub(self._session, script, settings)
+        self.warnings += await scrub.run(loader.unlogged_in_source, loader.stand_in_keys)
+        if self._database.large_objects.count:
+            self.warnings.append("Large objects reached the destination's WAL and data files before the scrub.")
+
+    async def _database_statements(self) -> list[str]:
+        """Give the copy the settings of the source database and its owner, unless it has values of its own."""
+        properties = self._database.properties
+        present = {each.name for each in await read_stored_settings(self._session, [self._name])}
+        return [
+            StoredSetting(self._owner if each.role else "", self._name, each.name, each.value).set_sql()
+            for each in properties.settings
+            if each.role in (None, properties.owner)
+            and each.name not in present
+            and not _SOURCE_ONLY_SETTING.fullmatch(each.name)
+        ]

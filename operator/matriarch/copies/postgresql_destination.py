@@ -1,0 +1,84 @@
+"""Recognize a copy's source and an earlier copy, by what the server reports and not by a URL.
+
+A line in the database's comment marks a copy, and lists its schemas. The line names the server and the database, so it
+is void after a restore elsewhere or a rename.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from matriarch.backup.postgresql.owner.replaced import SchemaObject, read_objects
+from matriarch.backup.postgresql.owner.schemas import read_schemas
+from matriarch.copies.request import NeedsConfirmation, source_error
+from matriarch.postgres.sql import literal, quote
+from matriarch.sql.server import Session
+
+OWN_LARGE_OBJECTS = "pg_largeobject_metadata WHERE pg_has_role(lomowner, 'USAGE')"
+OPERATOR_SCHEMAS = frozenset(("matriarch_monitor", "matriarch_pooler", "matriarch_import"))
+"""These belong to a server, and are neither copied nor replaced."""
+
+_MARK = "Made by matriarch copy: "
+_DATABASE = """
+    SELECT system_identifier::text, datname, oid, coalesce(shobj_description(oid, 'pg_database'), '')
+    FROM pg_control_system(), pg_database WHERE datname = current_database()
+"""
+
+
+class DatabaseIdentity(NamedTuple):
+    system_identifier: str  # A primary and its standbys share it.
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    identity: DatabaseIdentity
+    oid: int
+    comment: list[str]
+    objects: list[SchemaObject]  # all that a copy replaces
+    has_large_objects: bool
+
+    @property
+    def _prefix(self) -> str:
+        return f"{_MARK}{json.dumps([*self.identity, self.oid])} "
+
+    @property
+    def copied_schemas(self) -> list[str] | None:
+        """The schemas of the earlier copy, or None if this database is not a copy."""
+        for line in self.comment:
+            if line.startswith(self._prefix):
+                with contextlib.suppress(ValueError, TypeError):
+                    return list(json.loads(line.removeprefix(self._prefix)))
+        return None
+
+    def check(self, source: DatabaseIdentity, address: str, *, confirmed: bool) -> None:
+        """Raise Refused or NeedsConfirmation."""
+        where, copied = f"Database {self.identity.name} at {address}", self.copied_schemas
+        if self.identity == source:
+            raise source_error(where)
+        others = sorted({each.schema for each in self.objects}.difference(copied or ()))
+        if self.has_large_objects and copied is None:
+            others.append("large objects")
+        if others and not confirmed:
+            raise NeedsConfirmation(f"{where} has data in {', '.join(others)}")
+
+    def mark_sql(self) -> str:
+        lines = [line for line in self.comment if not line.startswith(_MARK)]
+        schemas = sorted({"public", *(each.schema for each in self.objects)})
+        comment = "\n".join([*lines, self._prefix + json.dumps(schemas)])
+        return f"COMMENT ON DATABASE {quote(self.identity.name)} IS {literal(comment)}"
+
+
+async def read_identity(session: Session) -> DatabaseIdentity:
+    return DatabaseIdentity(*(await session.fetch(_DATABASE))[0][:2])
+
+
+async def read_destination(session: Session) -> Destination:
+    ((system, name, oid, comment),) = await session.fetch(_DATABASE)
+    schemas = {schema.name for schema in await read_schemas(session) if schema.own} - OPERATOR_SCHEMAS
+    objects = [each for each in await read_objects(session, schemas) if each.own]
+    has_large_objects = await session.fetchval(f"SELECT EXISTS (SELECT FROM {OWN_LARGE_OBJECTS})")  # noqa: S608
+    return Destination(DatabaseIdentity(system, name), oid, comment.splitlines(), objects, has_large_objects)

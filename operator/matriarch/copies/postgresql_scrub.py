@@ -1,0 +1,142 @@
+# ruff: noqa: S608 - names are quoted by the server
+"""Run a scrub script in the transaction that loaded the copy, so that no other session sees the rows before it.
+
+The tables are still unlogged, so their rows reach no WAL, replica, archive or subscriber. SET LOGGED then writes the
+surviving rows to new files, without old row versions or dropped columns. The server deletes the first files when the
+transaction ends, whether it commits or not, and after a crash.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+
+import asyncpg
+
+from matriarch.backup.postgresql.load.errors import without_row_values
+from matriarch.copies.script import ScrubScript, appended_tables, log_warnings, only_derives_values
+from matriarch.postgres.sql import literal
+from matriarch.sql.application import adopt_sql, with_function_paths
+from matriarch.sql.keys import DECLARED, read_foreign_keys
+from matriarch.sql.row_security import all_rows_visible
+from matriarch.sql.server import Session
+from matriarch.sql.user_objects import USER_TABLE
+
+_OWN_TABLES = f"SELECT oid FROM pg_class c WHERE {USER_TABLE} AND pg_has_role(relowner, 'USAGE')"
+_TABLES = """
+    SELECT oid, oid::regclass::text AS identifier, relname AS name, relpersistence = 'u' AND relkind = 'r' AS unlogged,
+           EXISTS (SELECT FROM (SELECT c.oid UNION SELECT relid FROM pg_partition_tree(c.oid)) parts (part)
+                   WHERE pg_stat_get_xact_tuples_updated(part) + pg_stat_get_xact_tuples_deleted(part) > 0) AS changed,
+           EXISTS (SELECT FROM pg_constraint WHERE confrelid = c.oid) AS referenced, relispartition AS is_partition
+    FROM pg_class c WHERE oid = ANY ($1) ORDER BY oid
+"""
+# The bits of tgtype are 1 for ROW, 2 for BEFORE, 8 for DELETE and 16 for UPDATE.
+_TRIGGERS_AND_RULES = """
+    SELECT t.oid, tgrelid AS table, tgrelid::regclass::text AS identifier, format('TRIGGER %I', tgname) AS name,
+           tgenabled::text AS state, prosrc AS body, tgargs AS arguments, tgtype & 24 <> 0 AS sees_old_rows,
+           tgtype & 3 = 3 AND lanname IN ('plpgsql', 'internal') AS may_derive
+    FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
+    WHERE tgrelid = ANY ($1) AND NOT tgisinternal
+    UNION ALL
+    SELECT oid, ev_class, ev_class::regclass::text, format('RULE %I', rulename), ev_enabled::text, pg_get_ruledef(oid),
+           '', ev_type IN ('2', '4'), false
+    FROM pg_rewrite WHERE ev_class = ANY ($1)
+"""
+_ENABLE = {"O": "ENABLE", "A": "ENABLE ALWAYS"}
+_STORED_EARLY = """
+    SELECT 'analyzed ' || tablename FROM pg_stats WHERE (schemaname, tablename) IN (
+        SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1))
+    UNION ALL
+    SELECT 'refreshed ' || relname FROM pg_class WHERE oid = ANY ($2) AND relispopulated
+"""
+# The handler keeps the error, which may quote a row, out of the server's log. Nor can the statement commit in here.
+_GUARDED = """BEGIN EXECUTE {};
+EXCEPTION WHEN OTHERS OR assert_failure THEN
+    PERFORM pg_catalog.set_config('matriarch.scrub_error', SQLSTATE || SQLERRM, true);
+END"""
+_OWN_SETTINGS = "RESET ROLE; SET LOCAL search_path = ''; SET LOCAL statement_timeout = 0"
+
+
+class Scrub:
+    def __init__(self, session: Session, script: ScrubScript, settings: Mapping[str, str]) -> None:
+        self._session, self._script, self._settings = session, script, settings
+
+    async def run(self, stay_unlogged: Sequence[str], stand_in_keys: Mapping[str, str]) -> list[str]:
+        """Return warnings. After an error, the caller must not commit."""
+        session = self._session
+        tables = await self._oids(_OWN_TABLES)
+        unlogged = await self._oids("SELECT to_regclass(unnest($1::text[]))::oid", stay_unlogged)
+        triggers = [
+            each
+            for each in await session.fetch(_TRIGGERS_AND_RULES, tables)
+            if not (each["may_derive"] and only_derives_values(each["body"]))
+        ]
+        disabled = {each["oid"]: _ENABLE[each["state"]] for each in triggers if each["state"] in _ENABLE}
+        await self._switch_triggers(tables, dict.fromkeys(disabled, "DISABLE"))
+        async with all_rows_visible(session, tables):
+            await self._run_script(tables)
+            warnings = await self._empty_logs(tables, triggers)
+            await self._rewrite(tables, unlogged, stand_in_keys)
+        await self._switch_triggers(tables, disabled)
+        return warnings
+
+    async def _oids(self, query: str, *arguments: object) -> list[int]:
+        return [oid for (oid,) in await self._session.fetch(query, *arguments)]
+
+    async def _switch_triggers(self, tables: Sequence[int], actions: Mapping[int, str]) -> None:
+        for each in await self._session.fetch(_TRIGGERS_AND_RULES, tables):
+            if action := actions.get(each["oid"]):
+                await self._session.execute(f"ALTER TABLE ONLY {each['identifier']} {action} {each['name']}")
+
+    async def _run_script(self, tables: Sequence[int]) -> None:
+        empty_views = await self._oids("SELECT oid FROM pg_class WHERE NOT relispopulated")
+        analyzed = await self._session.fetch(_STORED_EARLY, tables, empty_views)
+        await self._session.execute(adopt_sql(self._settings))
+        for statement in self._script.statements:
+            await self._execute(statement.text, statement.line)
+        await self._execute("SET CONSTRAINTS ALL IMMEDIATE")
+        await self._session.execute(_OWN_SETTINGS)
+        for row in await self._session.fetch(_STORED_EARLY, tables, empty_views):
+            if row not in analyzed:
+                raise self._script.failure(f"it {row[0]}, which can keep old values. The copy does that afterwards")
+
+    async def _execute(self, sql: str, line: int | None = None) -> None:
+        await self._session.execute(f"DO {literal(_GUARDED.format(literal(sql)))}")
+        if error := await self._session.fetchval("SELECT pg_catalog.current_setting('matriarch.scrub_error', true)"):
+            state, message = error[:5], error[5:]
+            if not state.startswith(("42", "0A")) and without_row_values(message) != message:
+                kind = type(asyncpg.PostgresError.new({"C": state, "M": ""})).__name__
+                message = f"{kind} ({state}). The message is withheld, since it can quote a row"
+            raise self._script.failure(message, line)
+
+    async def _empty_logs(self, oids: Sequence[int], triggers: Sequence[asyncpg.Record]) -> list[str]:
+        named, tables = self._script.names(), await self._session.fetch(_TABLES, oids)
+        untouched = {each["oid"]: each for each in tables if not each["changed"] and each["name"].lower() not in named}
+        logs = set[str]()
+        for trigger in triggers:
+            if trigger["sees_old_rows"] and trigger["table"] not in untouched:
+                logs |= appended_tables(trigger["body"])
+                # A generic trigger gets the name of its history table as an argument.
+                logs.update(re.findall(r"\w*(?:audit|histor)\w*", trigger["arguments"].decode().lower()))
+        emptied = [each for each in tables if each["name"].lower() in logs - named and not each["referenced"]]
+        for table in emptied:
+            await self._execute(f"DELETE FROM {table['identifier']}")
+        filled = [
+            each["name"]
+            for each in untouched.values()
+            if not each["is_partition"] and await self._session.fetchval(f"SELECT EXISTS (TABLE {each['identifier']})")
+        ]
+        return log_warnings([each["name"] for each in emptied], filled)
+
+    async def _rewrite(self, oids: Sequence[int], stay_unlogged: Collection[int], stand_ins: Mapping[str, str]) -> None:
+        # A logged table cannot refer to an unlogged one, and keys can form a cycle.
+        keys = await read_foreign_keys(self._session, f"{DECLARED} AND conrelid = ANY ($1::oid[])", oids)
+        for key in keys:
+            await self._execute(key.drop_sql())
+        for table in await self._session.fetch(_TABLES, oids):
+            if table["unlogged"]:
+                for kind in ("LOGGED", "UNLOGGED") if table["oid"] in stay_unlogged else ("LOGGED",):
+                    change = f"ALTER TABLE {table['identifier']} SET {kind}"
+                    await self._execute(with_function_paths(change, self._settings["search_path"]))
+        for statement in dict.fromkeys(stand_ins.get(key.name) or key.add_sql() for key in keys):
+            await self._execute(statement)

@@ -1,0 +1,37 @@
+"""What both engines need for a copy, and their common refusals."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
+from matriarch.copies.script import ScrubScript
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.stores.base import Store
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CopyRequest:
+    store: Store
+    backup: OpenedManifest
+    scrub: ScrubScript | None
+    confirmed: bool  # The user agreed to replace data that is not an earlier copy.
+    tracker: ProgressTracker
+    stop: StopFlag
+
+
+class NeedsConfirmation(Refused):
+    """The destination has data that no copy put there. The message is the question to ask."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"{what}, which `matriarch copy` did not create. Replace it?", reason=Reason.TARGET_NOT_EMPTY)
+
+
+def source_error(destination: str) -> Refused:
+    return Refused(
+        f"{destination} is the source of this copy, so it is never replaced. Name another database in --to.",
+        reason=Reason.BAD_SPEC,
+    )

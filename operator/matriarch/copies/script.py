@@ -1,0 +1,80 @@
+"""Read a scrub script, and decide about the triggers and logs that could keep the values that it removes. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from typing import Self
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, Statement, parse_name, split_statements
+
+# The copy does all of these itself, after the last statement. Any earlier, they could store unscrubbed values.
+_SKIPPED = r"(BEGIN|START TRANSACTION|COMMIT|END|VACUUM|ANALY[SZ]E|REFRESH MATERIALIZED VIEW)\b"
+_UNSUPPORTED = r"\\|\.|(ROLLBACK|ABORT|SAVEPOINT|RELEASE|ATTACH|PREPARE TRANSACTION)\b"
+_INSERT = re.compile(rf"\b(?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s*({QUALIFIED})([^;]*)", re.IGNORECASE)
+_UPSERT = re.compile(r"\bDO\s+UPDATE\b", re.IGNORECASE)
+_SIDE_EFFECT = re.compile(r"\b(INSERT\s+INTO|DELETE\s+FROM|MERGE|EXECUTE|PERFORM|CALL|NOTIFY|RAISE)\b", re.IGNORECASE)
+_LOG_NAME = re.compile(r"audit|histor|(^|_|change|activity|event)logs?($|_|entry)|^versions$|outbox", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubScript:
+    file: str
+    statements: tuple[Statement, ...]
+
+    @classmethod
+    def parse(cls, file: str, text: str, engine: Engine) -> Self:
+        """Raises Refused (BadSpec)."""
+        statements = tuple(each for each in split_statements(text, engine) if not each.match(_SKIPPED))
+        for statement in statements:
+            if statement.match(_UNSUPPORTED):
+                raise Refused(
+                    f"{file}, line {statement.line}: {statement.code.split()[0]} is not supported. A scrub script is "
+                    "plain SQL that runs in one transaction of the copy.",
+                    reason=Reason.BAD_SPEC,
+                )
+        if not statements:
+            raise Refused(f"{file} has no statement, so it would scrub nothing.", reason=Reason.BAD_SPEC)
+        return cls(file, statements)
+
+    def names(self) -> set[str]:
+        """Return the words and quoted names outside comments and strings, in lower case."""
+        return {_last_part(name) for each in self.statements for name in re.findall(IDENTIFIER, each.code)}
+
+    def failure(self, cause: str, line: int | None = None) -> Refused:
+        where = f"at line {line}" if line else "in the checks after its last statement"
+        return Refused(
+            f"{self.file} failed {where}: {cause}. The destination is unchanged.", reason=Reason.QUERY_FAILED
+        )
+
+
+def _last_part(name: str) -> str:
+    return parse_name(name, "sqlite")[-1]
+
+
+def appended_tables(trigger_body: str) -> set[str]:
+    """Return the tables to which a trigger adds rows, in lower case. An upsert maintains a summary, not a log."""
+    return {_last_part(name) for name, rest in _INSERT.findall(trigger_body) if not _UPSERT.search(rest)}
+
+
+def only_derives_values(trigger_body: str) -> bool:
+    """Return whether a trigger just computes values from the new row, as for a search column.
+
+    Such a trigger must fire during the scrub. Any other one could record or send the old row, or reject the change.
+    """
+    without_comparisons = re.sub(r"(?is)\b(ELS)?IF\b[^;]*?\bTHEN\b", "", trigger_body)
+    keeps_old_row = re.search(r"(?i)\bOLD\b|\bRETURN\s+NULL\b", without_comparisons)
+    return not (keeps_old_row or _SIDE_EFFECT.search(trigger_body) or appended_tables(trigger_body))
+
+
+def log_warnings(emptied: Collection[str], unchanged: Iterable[str]) -> list[str]:
+    """`unchanged` has the tables that the script neither named nor changed."""
+    suspects = [name for name in unchanged if name not in emptied and _LOG_NAME.search(name)]
+    lists = {
+        "These logs were emptied, because triggers fill them from scrubbed tables": emptied,
+        "These tables look like logs and may hold old values, but the scrub script does not name them": suspects,
+    }
+    return [f"{title}: {', '.join(sorted(names))}." for title, names in lists.items() if names]

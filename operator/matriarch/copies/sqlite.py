@@ -1,0 +1,86 @@
+"""Copy a SQLite backup to a file.
+
+The backup is unpacked and scrubbed in a file without a name, which the kernel frees even after SIGKILL. VACUUM INTO
+then writes only the live rows beside the destination, and one rename replaces it.
+
+A copy is marked by an application ID that is derived from its path. A table would be drift to migration tools.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import zlib
+from pathlib import Path
+
+from matriarch.backup.sqlite import in_use
+from matriarch.backup.sqlite.replace import replace_database
+from matriarch.backup.sqlite.restore import check_counts, download, staging_file
+from matriarch.backup.sqlite.scratch import scratch_database
+from matriarch.common.database_url import require_file
+from matriarch.common.errors import Corrupt
+from matriarch.copies.request import CopyRequest, NeedsConfirmation, source_error
+from matriarch.copies.sqlite_scrub import scrub
+from matriarch.sql.sqlite import database
+
+_JOURNAL_FORMAT, _APPLICATION_ID = 18, 68  # offsets in the file's header
+_ROLLBACK_JOURNAL, _NO_ID = b"\1\1", bytes(4)
+
+
+def check_destination(path: Path, source: Path, *, is_live: bool, confirmed: bool) -> None:
+    """Raise Refused or NeedsConfirmation. Unless it `is_live`, the source may be on another machine."""
+    with database.translate_errors(path):
+        if not path.exists():
+            return
+        require_file(path)
+        with path.open("rb") as file:
+            is_copy = os.pread(file.fileno(), 4, _APPLICATION_ID) == _mark(path.resolve())
+        if (is_live or not is_copy) and os.access(source, os.F_OK) and path.samefile(source):
+            raise source_error(str(path))
+        in_use.require_unused(path.resolve())
+    if is_copy or confirmed:
+        return
+    with contextlib.suppress(Corrupt), database.open_database(path) as connection:
+        if database.is_empty(connection):
+            return
+    raise NeedsConfirmation(f"{path} has data")
+
+
+def copy(request: CopyRequest, path: Path, scratch: Path | None) -> None:
+    """Raises MatriarchError, leaving the destination as it was."""
+    assert request.backup.body.sqlite is not None
+    path, source = path.resolve(), Path(request.backup.body.sqlite.path)
+    with staging_file(path) as (staged, file):
+        if request.scrub is None:
+            download(request.store, request.backup, file, request.tracker, request.stop)
+        else:
+            _write_scrubbed(request, staged, file.fileno(), scratch)
+        application_id = os.pread(file.fileno(), 4, _APPLICATION_ID)
+        if application_id == _mark(path) and source == path:  # a backup of this very copy
+            raise source_error(str(path))
+        if application_id in (_NO_ID, _mark(source)):
+            os.pwrite(file.fileno(), _mark(path), _APPLICATION_ID)
+        else:
+            request.tracker.warnings.append("The database has its own application_id, so a refresh needs --yes.")
+        request.stop.check()
+        check_destination(path, source, is_live=False, confirmed=request.confirmed)
+        replace_database(path, staged, keep_old=False)
+
+
+def _mark(path: Path) -> bytes:
+    return (zlib.crc32(b"matriarch copy " + os.fsencode(path)) | 1).to_bytes(4)
+
+
+def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder: Path | None) -> None:
+    assert request.scrub is not None
+    with scratch_database(folder) as scratch:
+        download(request.store, request.backup, scratch.file, request.tracker, request.stop)
+        # In WAL mode, SQLite would write unscrubbed pages to a file with a name.
+        journal_format = os.pread(scratch.file.fileno(), 2, _JOURNAL_FORMAT)
+        os.pwrite(scratch.file.fileno(), _ROLLBACK_JOURNAL, _JOURNAL_FORMAT)
+        database.interrupt_on(scratch.writer, request.stop)
+        check_counts(scratch.writer, request.backup)
+        request.tracker.step("Scrubbing")
+        request.tracker.warnings += scrub(scratch.writer, request.scrub)
+        scratch.writer.execute("VACUUM INTO ?", (str(staged),))
+    os.pwrite(descriptor, journal_format, _JOURNAL_FORMAT)
