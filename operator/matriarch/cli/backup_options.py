@@ -71,17 +71,19 @@ class RestoreOptions(StoreOptions):
     name: Annotated[
         str | None,
         typer.Argument(
-            help="Name of a DatabaseCluster. Requires --from.", show_default=False, autocompletion=complete_cluster
+            help="Name of a DatabaseCluster. Requires --backup.", show_default=False, autocompletion=complete_cluster
         ),
     ] = None
-    source: Annotated[
-        str | None, typer.Option("--from", help="Name of a Backup resource, or any value of --backup.")
-    ] = None
+    source: Annotated[str | None, typer.Option("--from", hidden=True)] = None  # the older spelling of --backup
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be restored, and where.")] = False
+    in_place: Annotated[bool, typer.Option("--in-place", help="Replace the existing data.")] = False
     new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster.")] = None
     backup_id: BackupId = "latest"
     to: Annotated[
         str | None,
-        typer.Option("--to", help="The target: a postgresql:// URL of a superuser or an owner, or file:./dev.db."),
+        typer.Option(
+            "--to", "--url", help="The target: a postgresql:// URL of a superuser or an owner, or file:./dev.db."
+        ),
     ] = None
     database: Databases = None
     table: Annotated[
@@ -91,9 +93,9 @@ class RestoreOptions(StoreOptions):
         str | None, typer.Option("--into-schema", help="New schema for --table. On SQLite, a prefix of the name.")
     ] = None
     folder: Annotated[
-        Path | None, typer.Option("--folder", help="Directory with space for the whole backup, for --table.")
+        Path | None,
+        typer.Option("--scratch", "--folder", help="Directory with space for the whole backup, for --table."),
     ] = None
-    in_place: Annotated[bool, typer.Option("--in-place", help="Replace the existing data.")] = False
     skip_safety_backup: Annotated[
         bool,
         typer.Option(
@@ -190,7 +192,9 @@ class DrillOptions(StoreOptions):
     wal_archive: Annotated[
         bool, typer.Option("--wal-archive", help="Replay all archived WAL after a physical backup.")
     ] = False
-    folder: Annotated[Path | None, typer.Option("--folder", help="Directory with space for the restored data.")] = None
+    folder: Annotated[
+        Path | None, typer.Option("--scratch", "--folder", help="Directory with space for the restored data.")
+    ] = None
     query: Annotated[
         list[str] | None,
         typer.Option("--query", help="SQL that must succeed, and be true if boolean. Can be repeated."),
@@ -232,7 +236,7 @@ class VerifyOptions(CatalogOptions):
         str | None, typer.Option("--backup", help="Verify only this backup: name, ID, backup-DATE-IDPREFIX, or latest.")
     ] = None
     against: Annotated[
-        str | None, typer.Option("--against", help="Compare the backup with the database at this URL.")
+        str | None, typer.Option("--url", "--against", help="Compare the backup with the database at this URL.")
     ] = None
     recovery: Annotated[
         bool, typer.Option("--recovery", help="Show the recovery window without reading any backup.")

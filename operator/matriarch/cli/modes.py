@@ -16,7 +16,13 @@ from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 
 _TARGETS = ("target", "target_time", "target_lsn", "target_xid", "target_name", "wal_archive")
-_FLAGS = {"new": "--as", "form": "--format", "amcheck": "--amcheck or --no-amcheck", "wait": "--wait or --no-wait"}
+_FLAGS = {
+    "folder": "--scratch",
+    "new": "--as",
+    "form": "--format",
+    "amcheck": "--amcheck or --no-amcheck",
+    "wait": "--wait or --no-wait",
+}
 """The flags that are not spelled like their parameter."""
 
 
@@ -47,8 +53,7 @@ BACKUPS: Mapping[str, str] = _STORE
 
 RESTORE: Mapping[str, str] = {
     **_STORE,
-    "folder": "--folder requires --store. In Kubernetes, the Job has a temporary volume.",
-    "backup_id": "--backup requires --store. In Kubernetes, select the Backup with --from.",
+    "folder": "--scratch requires --store. In Kubernetes, the Job has a temporary volume.",
     "to": "--to requires --store. In Kubernetes, restore into a cluster with --as NEW or --in-place.",
     "to_directory": "--to-directory requires --store. In Kubernetes, restore into a cluster with --as NEW or "
     "--in-place.",
@@ -80,17 +85,16 @@ _PHYSICAL_ONLY = (
 )
 
 RESTORE_TO: Mapping[str, str] = {
-    "new": "--as requires NAME and --from, in Kubernetes. With --store, --to sets the destination.",
-    "skip_safety_backup": "--skip-safety-backup requires NAME and --from, in Kubernetes. With --to, no safety backup "
+    "new": "--as requires NAME, in Kubernetes. With --store, --to sets the destination.",
+    "skip_safety_backup": "--skip-safety-backup requires NAME, in Kubernetes. With --to, no safety backup "
     "is made, and replaced databases are kept unless you add --drop-old.",
-    "application": "--application requires NAME and --from, in Kubernetes. With --to, stop the application yourself "
-    "first.",
+    "application": "--application requires NAME, in Kubernetes. With --to, stop the application yourself first.",
     **rejected(_PHYSICAL_ONLY, *_TARGETS),
 }
 """Options that `matriarch restore --store S --to URL` rejects."""
 
 RESTORE_DIRECTORY: Mapping[str, str] = {
-    "new": "--as requires NAME and --from, in Kubernetes. With --store, --to-directory sets the destination.",
+    "new": "--as requires NAME, in Kubernetes. With --store, --to-directory sets the destination.",
     "database": "--database requires --to. A physical backup contains the files of all databases.",
     **rejected(
         "applies only when data is replaced. --to-directory restores into an empty directory.",

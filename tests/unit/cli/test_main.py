@@ -38,7 +38,7 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
         pytest.param(("backups",), Exit.USAGE, "either NAME", id="nothing to list"),
         pytest.param(("backups", "a", "--store", "b"), Exit.USAGE, "either NAME", id="both"),
         pytest.param(("restore", "--store", "b"), Exit.USAGE, "--to", id="no target"),
-        pytest.param(("restore", "a"), Exit.USAGE, "--from", id="no source"),
+        pytest.param(("restore", "a"), Exit.USAGE, "--backup", id="no source"),
         pytest.param(("backup", "a", "--max-rate", "20"), Exit.USAGE, "at least 1Mi", id="bytes, not MiB"),
         pytest.param(("backup", "a", "--max-rate", "1023Ki"), Exit.USAGE, "at least 1Mi", id="too slow"),
         pytest.param(("restore", "a", "--max-rate", "20MB"), Exit.USAGE, "not 20MB", id="no quantity"),

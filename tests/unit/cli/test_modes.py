@@ -34,7 +34,7 @@ KUBERNETES: dict[str, tuple[tuple[str, ...], Mapping[str, str], set[str]]] = {
         WAYS
         | {"name", "source", "new", "in_place", "skip_safety_backup", "application", "yes", "max_rate", "wal_archive"}
         | {"target", "target_time", "target_lsn", "target_xid", "target_name", "accept_data_loss"}
-        | {"table", "into_schema", "database"},
+        | {"table", "into_schema", "database", "backup_id", "dry_run"},
     ),
     "drill": (("nightly",), modes.DRILL, WAYS | {"schedule"}),
 }

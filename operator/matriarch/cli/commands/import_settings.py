@@ -39,13 +39,14 @@ def import_settings(
     ] = None,
     volume: Annotated[str, typer.Option("--volume", help="Volume size for BACKUP_LOCAL.")] = "50Gi",
     printed: Annotated[
-        bool, typer.Option("--print", "--dry-run", help="Print the manifests instead of applying them.")
+        bool, typer.Option("--dry-run", "--print", help="Print the manifests instead of applying them.")
     ] = False,
     storage: Annotated[
-        str | None, typer.Option("--storage", help="With --print: print a complete new cluster with this volume size.")
+        str | None,
+        typer.Option("--storage", help="With --dry-run: print a complete new cluster with this volume size."),
     ] = None,
     show_secrets: Annotated[
-        bool, typer.Option("--show-secrets", help="With --print: show the Secrets' values on a terminal.")
+        bool, typer.Option("--show-secrets", help="With --dry-run: show the Secrets' values on a terminal.")
     ] = False,
     namespace: Namespace = None,
 ) -> None:
@@ -58,7 +59,7 @@ def import_settings(
     if not re.fullmatch(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?", name):
         usage("NAME must have at most 40 characters of a-z, 0-9 and -, and start with a letter.")
     if storage is not None and not printed:
-        usage("--storage needs --print. Apply the printed manifests to create the cluster.")
+        usage("--storage needs --dry-run. Apply the printed manifests to create the cluster.")
     for option, size in (("--volume", volume), ("--storage", storage)):
         if size is not None and not re.fullmatch(r"\+?[\d.]+([KMGTPE]i|[kMGTPE]|[eE]\+?\d+)?", size):
             usage(f"{option} must be a size such as 50Gi, not {size}.")
@@ -107,7 +108,7 @@ def _read_gcs_key(variables: Mapping[str, str], files: list[Path], *, required: 
             causes.append("not a path to UTF-8 text")
     problem = f"Cannot read BACKUP_GCS_KEY_FILE, {quoted(name)}: {causes[0]}."
     if required:
-        raise bad_value(f"{problem} Correct the path, or use --print to get a placeholder.")
+        raise bad_value(f"{problem} Correct the path, or use --dry-run to get a placeholder.")
     _report(Notes(warnings=[f"{problem} Replace the placeholder in its Secret before you apply it."]))
     return GCS_KEY_PLACEHOLDER
 

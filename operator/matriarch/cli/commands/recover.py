@@ -39,7 +39,7 @@ def recover(
     in_place: Annotated[
         bool, typer.Option("--in-place", help="Replace corrupt data instead of restoring into a copy.")
     ] = False,
-    backup: Annotated[str | None, typer.Option("--from", help="Name of the Backup to start from.")] = None,
+    backup: Annotated[str | None, typer.Option("--backup", "--from", help="Name of the Backup to start from.")] = None,
     restore_file: Annotated[
         Path | None, typer.Option("--restore-file", help="A Restore manifest that names the store to restore from.")
     ] = None,
@@ -76,14 +76,14 @@ def recover(
         "--before": request.before and request.before.isoformat(),
         "--as": copy_name,
         "--in-place": in_place,
-        "--from": backup,
+        "--backup": backup,
         "--instance": instances,
         "--restore-file": request.restore_spec,
     }
     for option, scenarios in _ONLY_FOR.items():
         if arguments[option] and scenario not in scenarios:
             usage(f"{option} applies only to --scenario {' and '.join(scenarios)}.")
-    for first, second in (("--as", "--in-place"), ("--from", "--restore-file")):
+    for first, second in (("--as", "--in-place"), ("--backup", "--restore-file")):
         if arguments[first] and arguments[second]:
             usage(f"Specify either {first} or {second}.")
 

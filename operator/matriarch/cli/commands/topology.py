@@ -29,7 +29,9 @@ def plan(
         str | None, typer.Option("--url", help="postgresql://…, instead of NAME. Defaults to DATABASE_URL.")
     ] = None,
     new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster. Defaults to NAME-MODE.")] = None,
-    backup: Annotated[str | None, typer.Option("--from", help="Convert this Backup instead of a new one.")] = None,
+    backup: Annotated[
+        str | None, typer.Option("--backup", "--from", help="Convert this Backup instead of a new one.")
+    ] = None,
     writers: Annotated[int, typer.Option("--writers", min=2, max=3, help="Number of writers.")] = 2,
     engine: Annotated[
         str | None, typer.Option("--engine", help="citus or fdw. Defaults to citus if the server has it.")
@@ -84,7 +86,8 @@ def plan(
 @topology_app.command()
 def export(
     sources: Annotated[
-        list[str], typer.Option("--from", help="postgresql:// URL of the coordinator. For writers, repeat it for each.")
+        list[str],
+        typer.Option("--url", "--from", help="postgresql:// URL of the coordinator. For writers, repeat it for each."),
     ],
     to: Annotated[str, typer.Option("--to", help="postgresql:// URL of an ordinary database with the same tables.")],
     replace: Annotated[bool, typer.Option("--replace", help="Delete the target's rows, such as seed rows.")] = False,

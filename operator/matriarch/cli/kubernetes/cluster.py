@@ -16,6 +16,7 @@ from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.kubernetes.kubeconfig import connect, kubectl
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, show, show_json, show_result, table
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
@@ -394,10 +395,16 @@ def make_restore(
                 reason="TargetNotEmpty",
             )
         obj["metadata"]["namespace"] = here
+        if options.dry_run:
+            return obj
         made = await create_restore(kube, obj)
         return await wait_for(kube, made, options.timeout) if options.wait else made
 
-    _report_result(call(work, options.namespace, interrupted=cancel_hint(obj)), options)
+    done = call(work, options.namespace, interrupted=cancel_hint(obj))
+    if options.dry_run:
+        show_preview(done["spec"]["source"]["backup"]["name"], confirmed["confirm"], options, replaces=options.in_place)
+    else:
+        _report_result(done, options)
 
 
 async def create_restore(kube: Kube, restore: Object) -> Object:

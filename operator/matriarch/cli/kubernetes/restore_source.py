@@ -1,4 +1,4 @@
-"""Resolve `--from latest` to a Backup from which recovery can reach the target."""
+"""Resolve `--backup latest` to a Backup from which recovery can reach the target."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _IN_THE_STORE = (
 
 
 def latest_for_target(cluster: str, namespace: str | None, target: Target, *, in_place: bool = False) -> str:
-    """Return the value to use for `--from`. Exits with an error if no Backup can reach the target."""
+    """Return the value to use for `--backup`. Exits with an error if no Backup can reach the target."""
 
     async def work(kube: Kube, here: str) -> str:
         source = await kubernetes.parent_or_self(kube, here, cluster) if in_place else cluster

@@ -60,7 +60,7 @@ async def check_database(session: Connection, subject: str, timeout: float) -> i
         name, fault, _ = report.damaged[0]
         raise StepFailed(
             f"{name} in {subject} is damaged: {fault}. Recover into a new copy with --as, and choose an older "
-            "backup with --from or an earlier time with --before.",
+            "backup with --backup or an earlier time with --before.",
             reason="VerificationFailed",
         )
     if report.unread or not report.used_amcheck:

@@ -27,7 +27,7 @@ def plan_recovery(request: Request, diagnosis: Diagnosis) -> Plan:
     cluster, draft = diagnosis.cluster, _Draft()
     if request.scenario is Scenario.SITE and cluster is not None:
         if cluster.replica_of and (request.restore_spec or request.copy_name or request.backup):
-            raise Refused("A replica cluster is promoted. Omit --restore-file, --from and --as.", reason="Usage")
+            raise Refused("A replica cluster is promoted. Omit --restore-file, --backup and --as.", reason="Usage")
         return plan_failover(request, diagnosis)
     draft.findings.append(_summary(request.cluster, cluster))
     if request.scenario is Scenario.RANSOMWARE:

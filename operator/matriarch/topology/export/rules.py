@@ -15,7 +15,7 @@ def obstacles(sources: Sequence[Catalog], target: Catalog) -> Iterator[str]:
     if target.identity in identities or target.is_sharded or target.writers > 1:
         yield "The target must be a new, ordinary cluster."
     if (writers := max(source.writers for source in sources)) > len(identities):
-        yield f"The source has {writers} writers, which may differ. Give each writer's own URL with --from."
+        yield f"The source has {writers} writers, which may differ. Give each writer's own URL with --url."
     if any(each.is_standby for each in (*sources, target)):
         yield "A URL leads to a replica. Use the write Services."
     if not target.tables:

@@ -50,7 +50,7 @@ def renamed_by_url(url_database: str | None, selected: Sequence[str]) -> dict[st
     if len(selected) > 1:
         raise Refused(
             f"The URL names the database {url_database}, but the restore has several others: {', '.join(selected)}. "
-            "Choose one with --database, or end the URL with /postgres to restore all of them.",
+            "Choose one with --database.",
             reason=Reason.BAD_SPEC,
         )
     return {selected[0]: url_database}

@@ -98,7 +98,7 @@ def verify(options: VerifyOptions) -> None:
     """Verify the backups and archived WAL in a store.
 
     By default, this reads every byte for all clusters under the store's prefix. It reports damaged objects and their
-    impact, the range that each physical backup and the WAL archive can restore, and any gaps. With --against, it
+    impact, the range that each physical backup and the WAL archive can restore, and any gaps. With --url, it
     compares a live database with a backup instead.
 
     Exits with 1 if anything is damaged, missing or different.
@@ -110,13 +110,13 @@ def verify(options: VerifyOptions) -> None:
     is_chosen = against is not None or options.backup_id is not None
     only_one = options.quick or is_chosen
     if parse_rate(options.max_rate) and (options.recovery or (against is not None and not modes.is_sqlite(against))):
-        usage("--max-rate cannot be combined with --recovery or --against, which read no backup data.")
+        usage("--max-rate cannot be combined with --recovery or --url, which read no backup data.")
     if options.recovery and (only_one or options.everything):
-        usage("--recovery covers all backups without reading their data. Omit --backup, --against, --quick and --all.")
+        usage("--recovery covers all backups without reading their data. Omit --backup, --url, --quick and --all.")
     if options.everything and only_one:
-        usage("--all reads every backup in the store. Omit --backup, --against and --quick.")
+        usage("--all reads every backup in the store. Omit --backup, --url and --quick.")
     if options.quick and is_chosen:
-        usage("--quick reads the newest backup. Omit --backup and --against.")
+        usage("--quick reads the newest backup. Omit --backup and --url.")
     if options.recovery:
         archive.show_recovery(options)
     elif only_one:

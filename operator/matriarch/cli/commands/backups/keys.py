@@ -32,7 +32,7 @@ def keys_rotate(
     options: RequiredStoreOptions,
     new_key: Annotated[Path, typer.Option("--new-key", help="File with the new key.")],
     retire: Annotated[
-        bool, typer.Option("--retire", "--dry-run", help="Only report what still needs another key.")
+        bool, typer.Option("--dry-run", "--retire", help="Only report what still needs another key.")
     ] = False,
 ) -> None:
     """Let a new key decrypt everything that the old key can.

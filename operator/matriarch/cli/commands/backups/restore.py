@@ -22,13 +22,17 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     After `matriarch init`, it needs no options: it asks, then replaces the project's database with the newest backup,
     and keeps the replaced data. Stop the application first.
 
-    In Kubernetes, give NAME, --from, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
+    In Kubernetes, give NAME, --backup, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
     with --to for a logical or SQLite backup, or --to-directory for a physical one.
 
     With --table and --into-schema, tables of any backup are copied into the running database of NAME or --to.
     """
     parse_rate(options.max_rate)
     modes.check_name(options.name, "--to")
+    if modes.given(context, "backup_id"):
+        if options.source is not None:
+            usage("--from is another spelling of --backup. Give only one of them.")
+        options = replace(options, source=options.backup_id if options.name else None)
     project = Project.find()
     is_local = options.store is not None or (options.name is None and project.has_store)
     if is_local and options.name is None:
@@ -57,6 +61,8 @@ def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
         return replace(options, to=choice.url)
     # Selecting it by name keeps the backup of another database, and the server's other databases, out of this.
     databases = options.database or choice.names or usage("DATABASE_URL names no database. Add --to or --database.")
+    if not set(choice.names) <= {"postgres", *databases}:
+        usage(f"The project's database is {choice.names[0]}. To restore another one, name its destination with --to.")
     if databases == ["postgres"]:
         warn("For a superuser, the database postgres stays as it is, and the backup becomes postgres_restored.")
     return replace(options, to=choice.url, in_place=True, database=databases)
@@ -72,7 +78,7 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
             usage("Specify both --table T and --into-schema S.")
         modes.refuse(context, modes.RESTORE_TABLES)
     elif options.folder is not None and options.name is None:
-        usage("--folder requires --table.")
+        usage("--scratch requires --table.")
     if options.accept_data_loss and (options.name is None or not options.in_place):
         usage("--accept-data-loss requires the NAME of a lost shard, and --in-place.")
     if options.reuse is not None and options.to_directory is None:
@@ -86,6 +92,8 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions) -> None
             "--store takes no NAME or --from and requires one destination: --to URL, or --to-directory DIR "
             "for a physical backup."
         )
+    if options.dry_run and (directory is not None or options.table):
+        usage("--dry-run does not apply to --to-directory or --table, which replace nothing.")
     if directory is not None:
         modes.refuse(context, modes.RESTORE_DIRECTORY)
         if options.restore_command is not None and not options.wal_archive:
@@ -114,7 +122,7 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
     name, in_place, application = options.name, options.in_place, options.application
     source = (options.source or "latest") if options.table else options.source
     if name is None or source is None:
-        usage(f"Specify NAME and --from BACKUP for Kubernetes, or --store S and --to URL. {OR_INIT}")
+        usage(f"Specify NAME and --backup BACKUP for Kubernetes, or --store S and --to URL. {OR_INIT}")
     if not options.table and in_place == (options.new is not None):
         usage("Specify either --as NEW, for a new cluster, or --in-place.")
     modes.refuse(context, modes.RESTORE)
@@ -128,7 +136,7 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
         usage("--application must be one or more labels, such as app=shop,tier=web.")
     if in_place:
         what = f"database {options.only_database}" if options.database else "all databases"
-        confirm(f"Replace {what} of {name}?", yes=options.yes)
+        confirm(f"Replace {what} of {name}?", yes=options.yes or options.dry_run)
     from matriarch.cli.kubernetes import cluster, restore_source
 
     if source == "latest" and target is not None:
@@ -140,7 +148,7 @@ def drill(context: typer.Context, options: DrillOptions) -> None:
     """Test a backup by restoring it into a temporary instance.
 
     The drill checks and times the restore of a schedule's newest good backup, or of a backup in a store. With --store
-    it runs locally; a PostgreSQL backup then needs the PostgreSQL binaries and a user other than root. Exits with 1 if
+    it runs locally; a PostgreSQL backup then needs the PostgreSQL binaries. Exits with 1 if
     the drill fails.
     """
     from matriarch.cli.commands.backups import drill as drills

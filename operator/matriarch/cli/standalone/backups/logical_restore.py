@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 from matriarch.backup.postgresql import subscriptions
 from matriarch.backup.postgresql.load.naming import renamed_by_url
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
+from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.transfer import selected_databases
 from matriarch.cli.terminal import note, show, show_json, usage, warn
+from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import encode
+from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.manifest import OpenedManifest
@@ -21,53 +25,86 @@ from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import NoDatabase, Server, choose_server
 
+_OCCUPIED = re.compile(r"Database (?P<name>.+?) ((on the target )?is not empty \(.*\)|already has a large object \d+)")
 
-def restore(url: str, options: RestoreOptions) -> None:
-    server, databases = Server.from_url(url), tuple(options.database or ())
-    if options.in_place:
-        databases = databases or selected_databases(server)
-        if server.database not in (None, "postgres", *databases):
-            usage(
-                f"The URL names the database {server.database}, but --database does not. To replace the selected "
-                "databases, end the URL with /postgres. To restore one under a new name, omit --in-place."
-            )
-        what = f"database {', '.join(databases)}" if databases else "all databases in the backup"
-        terminal.confirm(f"Replace {what} at {server.address}?", yes=options.yes)
-    access = StoreAccess(options, options.max_rate)
-    keys, top = access.keys, access.open()
+
+async def _plan(
+    server: Server, access: StoreAccess, options: RestoreOptions
+) -> tuple[Store, RestoreTask, OpenedManifest]:
+    """Choose the databases, and their names on the target."""
 
     async def find(store: Store) -> OpenedManifest:
         return await asyncio.to_thread(find_trusted, store, options.backup_id, keys, options.allow_unencrypted)
 
+    keys, top = access.keys, access.open()
+    if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
+        require_engine(await find(top), sqlite=False)
+    missing = None
+    try:
+        await choose_server([server], "any")  # test the connection before spending minutes on the store
+    except NoDatabase as error:  # The application's URL names the very database that the restore will create.
+        missing = error
+    store = await asyncio.to_thread(access.open_cluster)
+    opened = await find(store)
+    saved, databases = [database.name for database in opened.details.databases], tuple(options.database or ())
+    if missing is not None and not ((databases or saved) and selected_databases(server)):
+        raise missing
+    if options.in_place and not databases and (server.database in saved or not saved):
+        databases = selected_databases(server)
+    renamed = renamed_by_url(server.database, list(dict.fromkeys(databases)) or saved)
+    task = RestoreTask(
+        backup=options.backup_id,
+        mode="in-place" if options.in_place else "new",
+        restore_id=f"cli-{new_id()}",
+        databases=databases or tuple(renamed),  # A newer backup may have further ones.
+        renamed=renamed,
+        keep_old=not options.drop_old,
+        allow_unencrypted=options.allow_unencrypted,
+        trust_source=options.trust_source,
+        amcheck=options.amcheck,
+        jobs=options.jobs,
+    )
+    return store, task, opened
+
+
+def _confirm(server: Server, options: RestoreOptions) -> None:
+    if server.database in ("template0", "template1"):
+        usage(f"--in-place cannot replace {server.database}. End the URL with the name of the database to replace.")
+    selected, in_url = tuple(options.database or ()), selected_databases(server)
+    replaced = selected if set(in_url) <= set(selected) else in_url
+    what = f"database {', '.join(replaced)}" if replaced else "all databases in the backup"
+    origin = f" with the backup of {', '.join(selected)}" if selected and selected != replaced else ""
+    terminal.confirm(f"Replace {what} at {server.address}{origin}?", yes=options.yes or options.dry_run)
+
+
+def _with_safe_advice(error: Refused, server: Server) -> Refused:
+    """Do not suggest replacing a database that the URL does not name. On a shared server, it may be production."""
+    occupied = _OCCUPIED.match(str(error))
+    if error.reason != Reason.TARGET_NOT_EMPTY or occupied is None or occupied["name"] == server.database:
+        return error
+    advice = "To restore beside it, end the URL with a new name, and choose the backup's database with --database."
+    return Refused(f"{occupied[0]}. {advice}", reason=error.reason)
+
+
+def restore(url: str, options: RestoreOptions) -> None:
+    server = Server.from_url(url)
+    if options.in_place:
+        _confirm(server, options)
+    access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
+    store, task, opened = access.run(_plan(server, access, options))
+    if options.dry_run:
+        saved = [database.name for database in opened.details.databases]
+        if unknown := sorted(set(task.databases).difference(saved)):
+            usage(f"{opened.body.name} has no database {unknown[0]}.")
+        names = ", ".join((task.renamed or {}).get(name, name) for name in task.databases or saved)
+        show_preview(opened.body.name, f"{names} at {server.address}", options, replaces=options.in_place)
+        return
+
     async def work() -> RestoreResult:
-        if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
-            require_engine(await find(top), sqlite=False)
-        missing = None
         try:
-            await choose_server([server], "any")  # test the connection before spending minutes on the store
-        except NoDatabase as error:  # The application's URL names the very database that the restore will create.
-            missing = error
-        store = await asyncio.to_thread(access.open_cluster)
-        renamed = {}
-        if missing is not None or selected_databases(server):
-            opened = await find(store)
-            selected = list(dict.fromkeys(databases)) or [database.name for database in opened.details.databases]
-            if missing is not None and not (selected and selected_databases(server)):
-                raise missing
-            renamed = renamed_by_url(server.database, selected)
-        task = RestoreTask(
-            backup=options.backup_id,
-            mode="in-place" if options.in_place else "new",
-            restore_id=f"cli-{new_id()}",
-            databases=databases,
-            renamed=renamed,
-            keep_old=not options.drop_old,
-            allow_unencrypted=options.allow_unencrypted,
-            trust_source=options.trust_source,
-            amcheck=options.amcheck,
-            jobs=options.jobs,
-        )
-        return await access.transfer(store).restore_server(server, task)
+            return await access.transfer(store).restore_server(server, task)
+        except Refused as error:
+            raise _with_safe_advice(error, server) from None
 
     done = access.run(work())
     warnings = access.tracker.warnings

@@ -8,6 +8,7 @@ from matriarch.backup.sqlite import identity, in_use
 from matriarch.backup.sqlite import restore as restore_engine
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
@@ -62,6 +63,9 @@ def restore(url: str, options: RestoreOptions) -> None:
         return store, opened, _replaces_data(opened, path, in_place=options.in_place)
 
     store, opened, replaces = access.call(prepare, "reading manifests")
+    if options.dry_run:
+        show_preview(opened.body.name, str(path), options, replaces=replaces)
+        return
     if replaces:
         fate = "deleted" if options.drop_old else "kept beside it"
         terminal.confirm(f"Replace {path} with {opened.body.name}? The current file is {fate}.", yes=options.yes)

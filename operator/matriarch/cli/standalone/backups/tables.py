@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import tempfile
 from dataclasses import replace
 from pathlib import Path
@@ -15,13 +16,23 @@ from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import printable, show_result, warn
 from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
-from matriarch.common.errors import Refused
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RecoveryTarget, TablesTask
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.names import new_id
+from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server
+
+
+def _only_database(store: Store, keys: tuple[Kek, ...], task: TablesTask) -> str | None:
+    with contextlib.suppress(MatriarchError):  # The restore reports it, or chooses another backup.
+        databases = find_trusted(store, task.backup, keys, task.allow_unencrypted, None).details.databases
+        return databases[0].name if len(databases) == 1 else None
+    return None
 
 
 def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions) -> None:
@@ -60,7 +71,10 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
         asyncio.get_running_loop().call_later(options.timeout, stop.set)  # threads notice only the flag
         try:
             async with asyncio.timeout(options.timeout):
-                return await restore_tables(live, into, source, replace(task, database=database or into))
+                saved = database or into
+                if database is None and into != "postgres":
+                    saved = await in_thread(lambda: _only_database(store, keys, task) or into)
+                return await restore_tables(live, into, source, replace(task, database=saved))
         except TimeoutError:
             message = f"The restore did not finish within {options.timeout:g} s. Raise --timeout."
             raise Refused(message, reason=Reason.TIMED_OUT) from None

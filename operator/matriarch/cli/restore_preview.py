@@ -1,0 +1,12 @@
+"""The output of `restore --dry-run`."""
+
+from __future__ import annotations
+
+from matriarch.cli.options import OutputOptions
+from matriarch.cli.terminal import printable, show_result
+
+
+def show_preview(backup: str, destination: str, options: OutputOptions, *, replaces: bool) -> None:
+    text = f"Would restore {backup} to {destination}{', replacing its data' if replaces else ''}. Nothing was changed."
+    document = {"dry_run": True, "backup_name": backup, "destination": destination, "replaces": replaces}
+    show_result(document, printable(text), as_json=options.as_json)
