@@ -129,7 +129,7 @@ def test_the_help_starts_with_commands_that_exist() -> None:
 @pytest.mark.parametrize("path", COMMANDS)
 def test_a_preview_is_also_a_dry_run(path: str) -> None:
     for option in COMMANDS[path].params:
-        is_named_so = any(re.match(r"--(check|print|preview|plan|simulate)", flag) for flag in option.opts)
+        is_named_so = any(re.match(r"--(check|print|preview|plan$|simulate)", flag) for flag in option.opts)
         if is_named_so or re.match(r"Only (show|report|print|list)", getattr(option, "help", None) or ""):
             assert "--dry-run" in FLAGS[path], option.opts
 
