@@ -20,6 +20,7 @@ def test_restore_and_expire_keep_to_the_right_database(source, tmp_path, monkeyp
         source.sql("DROP DATABASE other WITH (FORCE)", "postgres", "postgres")
     with pytest.raises(CommandError):
         matriarch("restore", "--yes")
+    matriarch("backup", "--url", source.url("postgres"), "--method", "physical", "--pgdata", source.data)
     older, _ = matriarch("backup"), matriarch("backup")
     source.sql("DELETE FROM note")
     with pytest.raises(CommandError, match="--yes"):
@@ -27,4 +28,5 @@ def test_restore_and_expire_keep_to_the_right_database(source, tmp_path, monkeyp
     matriarch("restore", "--yes")
     assert source.sql("TABLE note") == ["1"]
     assert matriarch("expire", "--keep-days", 30)["deleted"] == []
-    assert matriarch("expire", "--keep-count", 1)["deleted"] == [older["name"]]
+    expired = matriarch("expire", "--keep-count", 1)
+    assert (expired["deleted"], expired["kept"], expired["wal"]["files"]) == ([older["name"]], 3, [])
