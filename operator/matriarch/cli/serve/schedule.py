@@ -9,6 +9,7 @@ from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.responses import is_overdue
 from matriarch.cli.serve.settings import BackupPolicy
+from matriarch.common.backoff import backoff
 
 POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
 FIRST_RETRY = timedelta(seconds=10)
@@ -24,16 +25,16 @@ async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> 
         contents = await store.contents.get()
         if not contents.readable or is_overdue(contents, policy, now):  # After a boot, the network may come up late.
             pending.append(store.address)
-    due, not_before, pause = policy.next_run(now), now, FIRST_RETRY
+    due, not_before, attempts = policy.next_run(now), now, 0
     while True:
         now = datetime.now(UTC)
         if due is not None and now >= due:
             pending = [store.address for store in backups.stores]
-            due, not_before, pause = policy.next_run(now), now, FIRST_RETRY
+            due, not_before, attempts = policy.next_run(now), now, 0
         if pending and now >= not_before and backups.operations.running is None:
             operation = Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}", is_scheduled=True)
             backups.start_backup(operation, {}, pending)
             await operation.ended.wait()
-            pending = operation.pending_stores
-            not_before, pause = datetime.now(UTC) + pause, min(2 * pause, LONGEST_RETRY)
+            pending, attempts = operation.pending_stores, attempts + 1
+            not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY, LONGEST_RETRY)
         await asyncio.sleep(POLL_SECONDS)
