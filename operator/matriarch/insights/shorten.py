@@ -16,7 +16,7 @@ from matriarch.sql.tokens import tokenize
 WIDTH = 160
 
 _NAME = r'(?:\w+|"(?:[^"]|"")+")'
-_COLUMN = rf"(?:{_NAME}\.)*+{_NAME}(?:::\w+)?(?: AS {_NAME})?"
+_COLUMN = rf"(?>{_NAME}\.)*+{_NAME}(?:::\w+)?(?: AS {_NAME})?"
 _COLUMN_LIST = re.compile(
     rf"(\b(?:SELECT(?: DISTINCT)?|RETURNING|GROUP BY) |\()({_COLUMN})(?:, ?{_COLUMN}(?=[,) ]|$)){{3,}}", re.IGNORECASE
 )
@@ -43,7 +43,7 @@ def shorten_all(statements: Sequence[str], width: int = WIDTH) -> list[str]:
 
 def _without_qualifiers(statement: str) -> str:
     """Remove needless quotes, the schema `public`, and the table before each column if there is only one table."""
-    text = re.sub(r'"(\w+)"(?!")|"(?:[^"]|"")*+"', lambda name: name[1] or name[0], statement)
+    text = re.sub(r'"(\w+)"(?!")|"(?>[^"]|"")*+"', lambda name: name[1] or name[0], statement)
     text = re.sub(r"(?<![\w.])public\.", "", text)
     tables = _TABLE.findall(text)
     return re.sub(rf"(?<![\w.]){re.escape(tables[0])}\.", "", text) if len(tables) == 1 else text

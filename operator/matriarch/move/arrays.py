@@ -11,7 +11,7 @@ from matriarch.move.findings import Problem
 from matriarch.move.values import ConversionError, Value, to_text
 
 _BOUNDS = re.compile(r"\s*(\[[-+\d:]+\])+\s*=")
-_ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|((?:[^\s{},"\\]|\\.)(?:[^{},"\\]|\\.)*+)', re.DOTALL)
+_ELEMENT = re.compile(r'"((?>[^"\\]|\\.)*+)"|((?:[^\s{},"\\]|\\.)(?>[^{},"\\]|\\.)*+)', re.DOTALL)
 _SEPARATOR = re.compile(r"\s*[\[,\]]\s*")
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)  # Numbers keep their digits.
 

@@ -13,19 +13,20 @@ from typing import Literal, NamedTuple
 Engine = Literal["postgresql", "sqlite"]
 
 # These patterns need re.VERBOSE and re.DOTALL. They also work on bytes, in every server encoding.
+# A possessive group is written (?>…)*+, because Debian 12's Python 3.11.2 can match (?:…)*+ wrongly.
 _LETTER = r"[^\x00-@\[-^`{-\x7f]"  # an ASCII letter, an underscore, or anything outside ASCII
-_DOLLAR_TAG = rf"\$(?:{_LETTER}(?:{_LETTER}|[0-9])*+)?\$"
+_DOLLAR_TAG = rf"\$(?:{_LETTER}(?>{_LETTER}|[0-9])*+)?\$"
 # Two strings with a line break between them are one string, and the second part inherits the first part's escapes.
-_CONTINUATION = r"'(?:[ \t\f\v]|--[^\n\r]*+)*+[\n\r](?:[ \t\n\r\f\v]|--[^\n\r]*+)*+'"
-_PLAIN_STRING = rf"'(?:[^']+|''|{_CONTINUATION})*+'"
-_MARKED_STRING = rf"[eE]'(?:[^'\\]+|\\.|''|{_CONTINUATION})*+' | (?P<tag>{_DOLLAR_TAG}).*?(?P=tag)"
+_CONTINUATION = r"'(?>[ \t\f\v]|--[^\n\r]*+)*+[\n\r](?>[ \t\n\r\f\v]|--[^\n\r]*+)*+'"
+_PLAIN_STRING = rf"'(?>[^']+|''|{_CONTINUATION})*+'"
+_MARKED_STRING = rf"[eE]'(?>[^'\\]+|\\.|''|{_CONTINUATION})*+' | (?P<tag>{_DOLLAR_TAG}).*?(?P=tag)"
 STRING = f"{_MARKED_STRING} | {_PLAIN_STRING}"
-NAME = r'"(?:[^"]+|"")*+"'
-WORD = rf"{_LETTER}(?:{_LETTER}+|[0-9$])*+"
+NAME = r'"(?>[^"]+|"")*+"'
+WORD = rf"{_LETTER}(?>{_LETTER}+|[0-9$])*+"
 _NUMBER = r"0[xXoObB][0-9a-fA-F_]+ | (?:[0-9][0-9_]*(?:\.[0-9_]*)?|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9_]+)?"
 _COMMENT = r"(?P<comment>--[^\n\r]*|/\*)"
-_SQLITE_STRING = r"'(?:[^']+|'')*+'"
-_SQLITE_NAME = rf"{NAME} | `(?:[^`]|``)*+` | \[[^\]]*\]"
+_SQLITE_STRING = r"'(?>[^']+|'')*+'"
+_SQLITE_NAME = rf"{NAME} | `(?>[^`]|``)*+` | \[[^\]]*\]"
 
 _FLAGS = re.VERBOSE | re.DOTALL
 _TOKENS = {
