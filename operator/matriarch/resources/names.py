@@ -1,4 +1,4 @@
-"""The names, labels and annotations of a cluster's objects, as described in docs/internals/architecture.md."""
+"""The names, labels and annotations of a cluster's objects."""
 
 from __future__ import annotations
 
