@@ -15,7 +15,7 @@ EXEMPT = ("sql/", "insights/", "monitor/", "agent/")
 RULES = {
     "copy": (r"output=.*\.put\b", ""),
     "rows": (r"hashtextextended\((?!')|md5\(ROW|iif\(typeof\(\S+\) = 'text', hex", ""),
-    "sequences": (r"SELECT setval\((?!'matriarch)|last_value, is_called", "online_import/reopen"),
+    "sequences": (r"SELECT setval\((?!'matriarch)|last_value, is_called", "online_import/reopen move/sequences"),
     "replication": (
         r"SET \(slot_name = NONE|pg_drop_replication_slot",
         "online_import/reopen major_upgrade/pg_upgrade",
