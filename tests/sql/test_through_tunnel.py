@@ -116,6 +116,7 @@ async def test_clients_accept_the_url_of_connect(api, spec):
         url = (await asyncio.wait_for(tunnel.stdout.readline(), 120)).decode().strip()
         assert ("verify-full" in url) == (not spec)
         assert await output("psql", "-XAtc", "TABLE note", url) == "7"
+        url += "&uselibpqcompat=true" if spec else ""
         assert await output(packages.node, "-e", NODE_CLIENT, url, cwd=packages.folder) == "7"
     finally:
         tunnel.terminate()

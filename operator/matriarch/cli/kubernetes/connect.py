@@ -31,8 +31,7 @@ from matriarch.resources.names import app_secret
 # These variables would send psql elsewhere, or override the password or the TLS settings.
 _CONFLICTING = ("PGHOSTADDR", "PGSERVICE", "PGPASSWORD", "PGREQUIRESSL", "PGTARGETSESSIONATTRS", "PGSSLCRL")
 _VERIFIED = "sslmode=verify-full&sslrootcert="
-# For node-postgres, `require` means `verify-full`. libpq lacks `no-verify`, but `ssl=true` replaces it with `require`.
-_UNVERIFIED = "sslmode=no-verify&ssl=true"
+_UNVERIFIED = "sslmode=require"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +42,7 @@ class Login:
     ca: str = ""
 
     def url(self, port: int, ca_file: Path | None) -> str:
-        """Return a URL that libpq, node-postgres and Prisma all accept. The operator's certificates name localhost."""
+        """Return the URL. node-postgres always verifies, and the operator's certificates name localhost."""
         password = "" if self.password is None else f":{quote(self.password, safe='')}"
         user, database = quote(self.user, safe=""), quote(self.database, safe="")
         host, tls = (HOST, _UNVERIFIED) if ca_file is None else ("localhost", _VERIFIED + quote(str(ca_file)))
@@ -118,7 +117,7 @@ def connect(
             sys.stdout.flush()
             note(printable(f"{HOST}:{bound} leads to the {tunnel.role} of {name}, now {tunnel.pod}. Ctrl-C closes it."))
             if ca_file is None:
-                note("The URL does not verify the certificate. If a driver rejects it, use ?sslmode=require instead.")
+                note("The URL does not verify the certificate. For node-postgres, append &uselibpqcompat=true.")
             if not show_password:
                 note(f"The password is in the Secret {app_secret(name)}. --show-password adds it to the URL.")
             await asyncio.Event().wait()

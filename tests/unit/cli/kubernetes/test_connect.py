@@ -35,7 +35,7 @@ def test_refusals(spec: dict[str, Any], status: dict[str, Any], replica: bool, r
 
 
 def test_the_url_has_a_password_only_on_request() -> None:
-    assert Login("app", "my db").url(7, None).startswith("postgresql://app@127.0.0.1:7/my%20db?")
+    assert Login("app", "my db").url(7, None) == "postgresql://app@127.0.0.1:7/my%20db?sslmode=require"
     assert Login("app", "app", "a@/b").url(7, Path("/ca")).startswith("postgresql://app:a%40%2Fb@localhost:7/app?")
 
 
