@@ -206,7 +206,7 @@ BACKUPS: tuple[Bad, ...] = (
         "Restore",
         {"undo": {"transaction": "7", "confirm": "yes"}},
         "spec.undo.confirm",
-        "undo.confirm must equal target.cluster, and needs undo.transaction",
+        "undo.confirm must equal target.cluster, and needs undo.transaction or undo.all",
     ),
     Bad(
         "held jobs in place",

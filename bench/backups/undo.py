@@ -2,6 +2,7 @@
 
 python -m bench.backups.undo                                    # 2 GB, 100,000 rows
 python -m bench.backups.undo --gigabytes 0 --rows 1000000       # memory
+python -m bench.backups.undo --gigabytes 0 --commits 1000       # a span against one commit of the same rows
 
 The mistake updates half of the rows, and deletes the others through a cascade. The PITR is the Job that a Restore
 runs. Meanwhile a client updates another row of the same table, and fails if it waits 100 ms for a lock.
@@ -18,6 +19,7 @@ import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.common.commandline import positive
@@ -119,10 +121,32 @@ def measure(site: Site, rows: int) -> None:
     print(f"{len(latencies)} other writes: median {latencies[len(latencies) // 2]:.4f} s, max {latencies[-1]:.3f} s")
 
 
+def measure_span(site: Site, rows: int, commits: int) -> None:
+    """Undo the deletion of all orders: one commit by its ID, one as a span, and many as a span."""
+    expected, seconds = site.sql(DIGEST), []
+    for count, is_span in ((1, False), (1, True), (commits, True)):
+        site.sql("VACUUM FULL orders")
+        site.backup()
+        since = datetime.now(UTC).isoformat()
+        with site.client() as execute:
+            for n in range(count):
+                execute(f"BEGIN; DELETE FROM orders WHERE id > {rows * n // count} AND id <= {rows * (n + 1) // count}")
+                xid = execute("SELECT txid_current()")
+                execute("COMMIT")
+        site.switch_wal()
+        which = ["--all", "--since", since, "--table", "orders"] if is_span else ["--transaction", str(xid)]
+        command = [sys.executable, "-c", COMMAND, *site.arguments(), *which, "--apply"]
+        seconds.append(timed(f"{which[0]} of {count}", command).seconds)
+        assert site.sql(DIGEST) == expected, "the undo did not bring the rows back"
+    ratio = seconds[2] / min(seconds[:2])
+    print(f"{rows} rows, load {os.getloadavg()[0]:.1f}: {commits} commits take {ratio:.2f} times as long as one")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--gigabytes", type=float, default=2.0, help="size of the data that the mistake leaves alone")
     parser.add_argument("--rows", type=positive, default=100_000, help="rows that the mistake changes")
+    parser.add_argument("--commits", type=positive, help="compare a span of this many commits with one commit instead")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="undo", dir="/tmp") as folder:
         install_tools(rootfs.ensure().path, Path(folder))
@@ -130,7 +154,10 @@ def main() -> None:
         site = Site(Path(folder) / "site")
         load(site, arguments.rows, arguments.gigabytes)
         with site.running():
-            measure(site, arguments.rows)
+            if arguments.commits:
+                measure_span(site, arguments.rows, arguments.commits)
+            else:
+                measure(site, arguments.rows)
 
 
 if __name__ == "__main__":

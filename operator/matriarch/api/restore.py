@@ -283,16 +283,28 @@ class RestoreTables(Model):
 
 
 class Undo(Model):
-    """Lists transactions, or previews or reverts one. `source` is any physical backup beside the WAL archive."""
+    """Lists commits, or previews or reverts one or a span. `source` is any physical backup beside the WAL archive."""
 
     since: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
     """Lists the transactions since this time. Defaults to an hour before the Restore's creation."""
+    until: Annotated[str, Field(max_length=40, pattern=MOMENT)] | None = None
+    """The time of the last commit to include."""
+    database: Annotated[str, Field(min_length=1, max_length=63)] | None = None
+    """Lists only this database. With `all`, defaults to the application's."""
+    tables: TableNames | None = None
+    """Lists only the commits that changed these tables. With `all`, the tables to revert."""
+    all: bool | None = None
+    """Previews or reverts the span from `since` to `until`: reinserts vanished rows, and refills recreated columns."""
+    columns: TableNames | None = None
+    """With `all`, also reverts these columns, each as `COLUMN` or `TABLE.COLUMN`."""
+    delete_inserted: bool | None = None
+    """With `all`, also deletes the rows that the span inserted."""
     limit: Annotated[int, Field(ge=0, le=10_000)] | None = None
     """The number of transactions or rows in the report. Defaults to 20."""
     transaction: Annotated[str, Field(max_length=19, pattern=r"^[0-9]{1,19}$")] | None = None
     """The ID of the transaction to preview or revert."""
     confirm: Annotated[str, Field(max_length=63)] | None = None
-    """Set this to `target.cluster` to revert the transaction. Otherwise nothing is changed."""
+    """Set this to `target.cluster` to revert. Otherwise nothing is changed."""
     skip_conflicts: bool | None = None
     """Reverts the other rows if some have conflicts."""
     skip_tables: TableNames | None = None
@@ -359,13 +371,14 @@ class RestoreSpec(OneShot):
         ),
         Rule(
             cel="!has(self.undo) || !has(self.undo.confirm) ||"
-            " (has(self.undo.transaction) && self.undo.confirm == self.target.cluster)",
-            message="undo.confirm must equal target.cluster, and needs undo.transaction",
+            " ((has(self.undo.transaction) || (has(self.undo.all) && self.undo.all)) &&"
+            " self.undo.confirm == self.target.cluster)",
+            message="undo.confirm must equal target.cluster, and needs undo.transaction or undo.all",
             field=".undo.confirm",
             broken=lambda s: (
                 s.undo is not None
                 and s.undo.confirm is not None
-                and (s.undo.transaction is None or s.undo.confirm != s.target.cluster)
+                and ((s.undo.transaction is None and not s.undo.all) or s.undo.confirm != s.target.cluster)
             ),
         ),
         Rule(

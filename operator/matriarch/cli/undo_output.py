@@ -6,36 +6,68 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
 from matriarch.cli.terminal import Exit, note, printable, show, show_json, table, warn
+from matriarch.cli.undo_commands import restore_command, undo_command
+from matriarch.cli.undo_options import UndoOptions
+from matriarch.jobs.live_spec import UndoReport
 from matriarch.reports.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
 
 
-def show_transactions(listing: TransactionList, as_json: bool) -> None:
+def show_report(report: UndoReport, options: UndoOptions) -> None:
+    if report.result is not None:
+        _show_undo(report.result, report.samples, options.as_json)
+    elif report.listing is not None:
+        _show_list(report.listing, options)
+
+
+def _show_list(listing: TransactionList, options: UndoOptions) -> None:
+    def with_commands(entries: Sequence[ListedTransaction]) -> list[dict[str, object]]:
+        return [
+            asdict(each)
+            | {"undo_command": undo_command(each, options), "restore_command": restore_command(each, options)}
+            for each in entries
+        ]
+
     warn(*listing.warnings)
-    if as_json:
-        show_json(asdict(listing))
-    elif not listing.transactions:
+    if options.as_json:
+        single, runs = with_commands(listing.transactions), with_commands(listing.runs)
+        show_json({"transactions": single, "runs": runs, "warnings": listing.warnings})
+    elif not (entries := listing.entries):
         show("No transaction changed rows in that time. Try a longer --since.")
     else:
-        rows = [
-            (each.committed, str(each.id), each.database, f"{each.rows}{'+' if each.partial else ''}", _changes(each))
-            for each in listing.transactions
-        ]
-        show(table(("COMMITTED", "ID", "DATABASE", "ROWS", "TABLES"), rows))
-        note("Preview an undo with --transaction ID.")
+        rows = [row for entry in entries for row in _list_rows(entry)]
+        show(table(("COMMITTED", "ID", "DATABASE", "ROWS", "LSN", "TABLES"), rows))
+        _show_commands(entries, options)
 
 
-def _changes(transaction: ListedTransaction) -> str:
-    parts = ["drops, truncates or rewrites a relation"] if transaction.drops_files else []
-    for each in transaction.tables:
-        counts = {"inserted": each.inserted, "updated": each.updated, "deleted": each.deleted}
-        parts.append(f"{each.table} ({', '.join(f'{count} {verb}' for verb, count in counts.items() if count)})")
-    return ", ".join(parts[:5]) + (f" and {len(parts) - 5} more" if len(parts) > 5 else "")
+def _list_rows(entry: ListedTransaction) -> list[tuple[str, ...]]:
+    changes, shown = entry.changes, len(entry.removals) + 10
+    text = ", ".join(changes[:shown]) + (f" and {len(changes) - shown} more" if len(changes) > shown else "")
+    rest = (entry.database, f"{entry.rows}{'+' if entry.partial else ''}", entry.lsn, text)
+    if entry.commits == 1:
+        return [(entry.committed, str(entry.id), *rest)]
+    return [(entry.committed, f"{entry.commits} commits", *rest), (f"to {entry.until}", *[""] * 5)]
 
 
-def show_undo(result: UndoResult, samples: Sequence[RowSample], as_json: bool) -> None:
+def _show_commands(entries: Sequence[ListedTransaction], options: UndoOptions) -> None:
+    """Print the commands for the first removal, the first run and the first single commit."""
+    examples: dict[str, ListedTransaction] = {}
+    for entry in entries:
+        examples.setdefault("removal" if entry.removals else "run" if entry.commits > 1 else "commit", entry)
+    for entry in examples.values():
+        show(
+            f"\nFor the {entry.commits} commits from {entry.committed}:" if entry.commits > 1 else f"\nFor {entry.id}:"
+        )
+        if command := undo_command(entry, options):
+            show(printable(f"  preview the undo        {command}"))
+        show(printable(f"  restore to just before  {restore_command(entry, options)}"))
+    if len(entries) > len(examples):
+        note("For another entry, use its ID, times or LSN. -o json has the commands for all.")
+
+
+def _show_undo(result: UndoResult, samples: Sequence[RowSample], as_json: bool) -> None:
     """Print a preview or an outcome. Exit with 1 if conflicts stopped the undo."""
-    warn(*result.warnings)
     if as_json:
+        warn(*result.warnings)
         show_json({**asdict(result), "samples": [asdict(sample) for sample in samples]})
     else:
         _show_text(result, samples)
@@ -45,7 +77,8 @@ def show_undo(result: UndoResult, samples: Sequence[RowSample], as_json: bool) -
 
 def _show_text(result: UndoResult, samples: Sequence[RowSample]) -> None:
     if result.tables:
-        show(printable(f"Transaction {result.transaction} in {result.database}, committed at {result.committed}"))
+        when = f"from {result.committed} to {result.until}" if result.until else f"at {result.committed}"
+        show(printable(f"{result.subject.capitalize()} in {result.database}, committed {when}"))
         rows = [(each.table, str(each.inserted), str(each.updated), str(each.deleted)) for each in result.tables]
         show(table(("TABLE", "INSERTED", "UPDATED", "DELETED"), rows) + "\n")
     if result.outcome == "Previewed":
@@ -57,9 +90,12 @@ def _show_text(result: UndoResult, samples: Sequence[RowSample]) -> None:
     if result.unchanged:
         show(f"Rows that are already as they were before: {result.unchanged}")
     show(summarize(result))
+    warn(*result.warnings)
+    if result.has_taken_keys:
+        return
     if result.conflicts and result.outcome != "Applied":
         note("Resolve the conflicts, or revert everything else with --apply --skip-conflicts.")
-        note("A transaction is undone only once, so a later run does not revert skipped rows.")
+        note("An undo is applied only once, so repeating it does not revert skipped rows.")
     elif result.outcome == "Previewed":
         note("Add --apply to revert.")
 

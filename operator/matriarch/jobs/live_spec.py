@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.reports.undo import RowSample, TransactionList, UndoResult
 
 REPORT_PORT = 7090
@@ -34,12 +35,18 @@ class UndoTask:
     folder: str  # the directory for the temporary server
     since: str  # RFC 3339
     limit: int = 20  # transactions to list, or rows to show
-    transaction: int | None = None  # None lists transactions
+    transaction: int | None = None  # None lists transactions, unless `whole_span` is set
     apply: bool = False
     skip_conflicts: bool = False
     skip_tables: tuple[str, ...] = ()
     allow_unencrypted: bool = False
     report_token_sha256: str | None = None  # None: no command waits for the report
+    until: str | None = field(default=None, metadata=LEFT_OUT)
+    database: str | None = field(default=None, metadata=LEFT_OUT)
+    tables: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
+    whole_span: bool = field(default=False, metadata=LEFT_OUT)  # needs `until` and `tables`
+    columns: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
+    delete_inserted: bool = field(default=False, metadata=LEFT_OUT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

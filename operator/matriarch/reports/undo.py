@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
+
+from matriarch.common.jsonclass import LEFT_OUT
 
 Outcome = Literal["Previewed", "Applied", "Conflicts", "AlreadyUndone"]
 """`Conflicts` means that conflicts stopped an apply. Only `Applied` has changed data."""
+
+UNKNOWN_TABLE = "a table of unknown name"
 
 CONFLICT_KINDS = {
     "Edited": "edited since",
@@ -28,9 +32,30 @@ class TableChanges:
     updated: int = 0
     deleted: int = 0
 
+    @property
+    def counts(self) -> dict[str, int]:
+        """The numbers that are not zero."""
+        return {verb: rows for verb in ("inserted", "updated", "deleted") if (rows := getattr(self, verb))}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Removal:
+    kind: str  # dropped or truncated
+    table: str  # empty for a whole database
+    partition: str = ""
+    column: str = ""
+
+    def __str__(self) -> str:
+        if self.column:
+            return f"DROP COLUMN {self.table}.{self.column}"
+        verb = "TRUNCATE" if self.kind == "truncated" else "DROP"
+        return f"{verb} {self.partition or self.table or 'DATABASE'}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedTransaction:
+    """One commit, or a run of similar ones. `id`, `committed` and `lsn` are those of its first commit."""
+
     id: int  # 64 bits, as pg_current_xact_id() returns it
     committed: str
     database: str
@@ -38,12 +63,29 @@ class ListedTransaction:
     tables: tuple[TableChanges, ...]
     drops_files: bool = False  # It dropped, truncated or rewrote a relation.
     partial: bool = False  # It may have begun before the archived WAL, so the counts may be too low.
+    commits: int = 1
+    until: str = ""  # the time of the last commit
+    lsn: str = ""  # A recovery to this target stops just before the entry.
+    removals: tuple[Removal, ...] = ()
+
+    @property
+    def changes(self) -> list[str]:
+        rows = [f"{t.table} ({', '.join(f'{n} {verb}' for verb, n in t.counts.items())})" for t in self.tables]
+        other = ["rewrites a table, or drops an index or a sequence"] if self.drops_files and not self.removals else []
+        return [*map(str, self.removals), *other, *rows]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionList:
     transactions: tuple[ListedTransaction, ...]
+    runs: tuple[ListedTransaction, ...] = ()
     warnings: tuple[str, ...] = ()
+
+    @property
+    def entries(self) -> list[ListedTransaction]:
+        """Runs and single commits together: first the removals from the newest, then the others by size."""
+        both = (*self.runs, *self.transactions)
+        return sorted(both, key=lambda each: (each.until if each.removals else "", each.rows), reverse=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,8 +99,10 @@ class ConflictCount:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UndoResult:
     outcome: Outcome
-    transaction: int
+    transaction: int  # 0 for a span
     committed: str = ""
+    until: str = field(default="", metadata=LEFT_OUT)  # the last commit of a span
+    lsn: str = field(default="", metadata=LEFT_OUT)  # the recovery target just before a span
     database: str = ""
     tables: tuple[TableChanges, ...] = ()
     reverted: int = 0  # rows that were reverted, or would be, in whole or in part
@@ -66,6 +110,15 @@ class UndoResult:
     conflicts: tuple[ConflictCount, ...] = ()
     restore_point: str = ""
     warnings: tuple[str, ...] = ()
+
+    @property
+    def subject(self) -> str:
+        return "the span" if self.until else f"transaction {self.transaction}"
+
+    @property
+    def has_taken_keys(self) -> bool:
+        """Whether new rows keep a span's rows from returning."""
+        return bool(self.until) and self.outcome != "Applied" and any(c.kind == "ValueTaken" for c in self.conflicts)
 
     @property
     def conflicting_rows(self) -> int:
@@ -85,20 +138,34 @@ class RowSample:
     subject: str = ""
 
 
+def span_warnings(result: UndoResult) -> list[str]:
+    if result.has_taken_keys:
+        advice = (
+            "New rows have taken the keys or unique values of old rows, so the two cannot be merged. Stop the "
+            f"application, and use point-in-time recovery with --target-lsn {result.lsn}."
+        )
+        return [advice]
+    is_preview = result.until and result.outcome == "Previewed"
+    return ["Legitimate changes within the span are reverted too. Keep the span short."] if is_preview else []
+
+
 def summarize(result: UndoResult) -> str:
     """Describe the outcome in one line, without row values."""
-    xid, rows, conflicts = result.transaction, _rows(result.reverted), _rows(result.conflicting_rows)
+    subject, rows, conflicts = result.subject, _rows(result.reverted), _rows(result.conflicting_rows)
     match result.outcome:
         case "AlreadyUndone":
-            return f"Transaction {xid} has already been undone, except for anything skipped then. Nothing was changed."
+            return (
+                f"{subject.capitalize()} has already been undone, except for anything skipped then. "
+                "Nothing was changed."
+            )
         case "Conflicts":
-            return f"Conflicts in {conflicts} stopped the undo of transaction {xid}. Nothing was changed."
+            return f"Conflicts in {conflicts} stopped the undo of {subject}. Nothing was changed."
         case "Previewed":
             found = f"conflicts in {conflicts}" if result.conflicts else "no conflicts"
-            return f"Undoing transaction {xid} would revert {rows}, with {found}. Nothing was changed."
+            return f"Undoing {subject} would revert {rows}, with {found}. Nothing was changed."
         case "Applied":
             skipped = f" and skipped the conflicts in {conflicts}" if result.conflicts else ""
-            return f"Reverted {rows} of transaction {xid}{skipped}. Restore point: {result.restore_point}."
+            return f"Reverted {rows} of {subject}{skipped}. Restore point: {result.restore_point}."
 
 
 def _rows(count: int) -> str:

@@ -1,1 +1,1 @@
-"""Undo one committed transaction. `run.py` is the entry point, and docs/decisions/undo.md explains the design."""
+"""List recent commits, and undo one of them or a span of time. Start at `run.py` and docs/decisions/undo.md."""

@@ -26,6 +26,20 @@ class Column:
     type_members: list[str] = field(compare=False)  # the enum labels and composite fields in its type, with their IDs
     version: str | None = field(compare=False)  # ALTER COLUMN TYPE changes it, and VACUUM FULL does not.
 
+    def is_converted_from(self, old: Column, *, is_rewritten: bool) -> bool:
+        """Return whether old values have changed their meaning, even if the type has kept its name."""
+        is_altered = is_rewritten and old.version not in (None, self.version)
+        return is_altered or old.type != self.type or not set(old.type_members) <= set(self.type_members)
+
+
+@dataclass(frozen=True, slots=True)
+class InitialValue:
+    """What the existing rows got when a column was added."""
+
+    sql: str
+    is_exact: bool  # Otherwise it is the present default.
+    xid: int  # of the last change to the column's definition
+
 
 @dataclass(frozen=True, slots=True)
 class Relation:
@@ -96,6 +110,18 @@ _COLUMNS = f"""
     FROM pg_attribute a LEFT JOIN pg_attrdef d ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum
 """
+# Django drops the default right after it adds a column, but PostgreSQL keeps the value for the older rows.
+_INITIAL_VALUES = """
+    SELECT quote_ident(attname),
+           format('(%s)::%s', coalesce(
+               quote_literal(array_to_string(leaf.attmissingval, '')), pg_get_expr(adbin, adrelid),
+               'nextval(' || quote_literal(pg_get_serial_sequence(a.attrelid::regclass::text, attname)) || ')',
+               pg_get_expr(typdefaultbin, 0), 'NULL'), format_type(a.atttypid, a.atttypmod)),
+           leaf.atthasmissing, leaf.xmin
+    FROM pg_attribute a JOIN pg_attribute leaf USING (attname) JOIN pg_type t ON t.oid = a.atttypid
+    LEFT JOIN pg_attrdef ON (adrelid, adnum) = (a.attrelid, a.attnum)
+    WHERE a.attrelid = $1 AND leaf.attrelid = $2 AND a.attnum > 0
+"""
 _INDEX_EXPRESSIONS = """
     SELECT ARRAY(SELECT pg_get_indexdef(indexrelid, n, false) FROM generate_series(1, indnkeyatts) n) AS expressions,
            coalesce(pg_get_expr(indpred, indrelid), 'true') AS predicate
@@ -123,7 +149,7 @@ _row_settings = WeakKeyDictionary[Session, dict[str, str]]()
 def cannot_undo(why: str) -> Refused:
     return Refused(
         f"{why} To get the old rows, use `matriarch restore --table TABLE --into-schema SCHEMA` with a target before "
-        "the transaction.",
+        "the mistake.",
         reason=Reason.CANNOT_UNDO,
     )
 
@@ -144,6 +170,10 @@ async def read_relation(session: Session, oid: int, former_name: str = "A table"
 
 async def read_columns(session: Session, oid: int) -> list[Column]:
     return [Column(*row) for row in await session.fetch(_COLUMNS, oid)]
+
+
+async def read_initial_values(session: Session, leaf: Relation) -> dict[str, InitialValue]:
+    return {name: InitialValue(*rest) for name, *rest in await session.fetch(_INITIAL_VALUES, leaf.root, leaf.oid)}
 
 
 async def read_unique_indexes(session: Session, oid: int) -> list[UniqueIndex]:

@@ -28,9 +28,17 @@ class WrittenLeaf:
     """A plain table or a partition, as it was at the commit."""
 
     relation: Relation
-    key: list[str]
+    key: list[str]  # Only a span can have a table without one, and only to reinsert rows.
     file_number: int
     blocks: BlockSet
+
+
+@dataclass(frozen=True, slots=True)
+class SpanColumns:
+    old: list[str]  # the live names of the fields in each old row
+    new: list[str]
+    reverted: set[str]  # in updated rows
+    was_emptied: bool  # The span truncated or dropped the table, or a partition.
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +48,10 @@ class TableDifference:
     leaves: list[WrittenLeaf]
     file: Path
     """COPY text: an ID that is unique across tables, the old and new leaf's OID, the new TID, and the two rows."""
+    span: SpanColumns | None = None
 
 
+_AS_SPAN = " To refill tables or columns, use --all with --table, and that time as --since and --until."
 _WRITTEN = """
     SELECT oid, relkind::text, relname, oid::regclass::text AS name, oid < 16384 AS is_catalog,
            pg_get_userbyid(relowner) AS owner
@@ -68,15 +78,15 @@ _OBJECT_NAMES = {  # What a catalog's row describes, or NULL for a temporary obj
     "pg_namespace": _IN_SCHEMA.format("nspname", "oid"),
 }
 # Planning a query can call the functions in a table's indexes, so no superuser reads the tables.
-_SETUP = """
+READER = """
     CREATE ROLE matriarch_undo_reader BYPASSRLS IN ROLE pg_read_all_data;
     CREATE SCHEMA matriarch_undo_reader;
     CREATE FUNCTION matriarch_undo_reader.versions(text) RETURNS TABLE (file oid, rel oid, at tid, key text, body text)
         LANGUAGE plpgsql SECURITY DEFINER SET enable_seqscan = off AS 'BEGIN RETURN QUERY EXECUTE $1; END';
     ALTER FUNCTION matriarch_undo_reader.versions OWNER TO matriarch_undo_reader;
-    CREATE TEMP TABLE links (n bigint GENERATED ALWAYS AS IDENTITY (CACHE 10000), file oid, old tid, new tid);
     SET enable_nestloop = off
 """
+_LINKS = "CREATE TEMP TABLE links (n bigint GENERATED ALWAYS AS IDENTITY (CACHE 10000), file oid, old tid, new tid)"
 _SUCCESSORS = """
     CREATE TEMP TABLE successors AS
         SELECT file, old AS at, file AS next_file, new AS next_at FROM links
@@ -115,7 +125,7 @@ async def write_difference(
     leaves, warnings = await _classify(snapshots, footprint, skip_tables)
     if invisible := [name for (name,) in await after.fetch(_INVISIBLE)]:
         warnings.append(f"The WAL omits unlogged and foreign tables, so any changes to {_some(invisible)} remain.")
-    await after.execute(_SETUP)
+    await after.execute(f"{READER}; {_LINKS}")
     # Files pass through this process, because the server may run as another user.
     await after.copy_to_table("links", columns=["file", "old", "new"], source=footprint.links)
     # An open transaction notices new catalog entries, such as that function, only when it takes a new lock.
@@ -159,7 +169,7 @@ async def _classify(
             if skipped := {*spellings, *(name.replace('"', "") for name in spellings)}.intersection(skip_tables):
                 unmatched -= skipped
                 warnings.append(f"The changes to {root.name} remain, as requested.")
-            elif hypertable := await _hypertable(after, relation):
+            elif hypertable := await hypertable_of(after, relation):
                 problems.append(f"it changed the hypertable data in {hypertable}")
             elif not keys:
                 problems.append(f"{root.name} has no primary key or NOT NULL unique index (--skip-table leaves it out)")
@@ -170,19 +180,19 @@ async def _classify(
     if problems:
         raise cannot_undo(
             f"Transaction {footprint.xid}, committed at {footprint.commit.time.isoformat()}, cannot be undone: "
-            f"{_some(list(dict.fromkeys(problems)), '; ')}."
+            f"{_some(list(dict.fromkeys(problems)), '; ')}.{_AS_SPAN if altered else ''}"
         )
     if unmatched:
         raise Refused(f"--skip-table: the transaction changed no table {min(unmatched)}.", reason=Reason.BAD_SPEC)
     return leaves, list(dict.fromkeys(warnings))
 
 
-async def _hypertable(session: Session, relation: Relation) -> str | None:
+async def hypertable_of(session: Session, relation: Relation) -> str | None:
     """Return the hypertable of a chunk, or the table's own name if it is another part of TimescaleDB."""
     if await session.fetchval("SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')"):
         query = """SELECT name FROM pg_inherits, _timescaledb_catalog.hypertable,
                    format('%I.%I', schema_name, table_name) name
-                   WHERE inhrelid = $1 AND inhparent = to_regclass(name)"""
+                   WHERE $1 IN (inhrelid, inhparent) AND inhparent = to_regclass(name)"""
         if name := await session.fetchval(query, relation.oid):
             return str(name)
     return relation.name if relation.schema.startswith("_timescaledb") else None
@@ -192,7 +202,7 @@ def _some(names: list[str], separator: str = ", ") -> str:
     return separator.join(names[:8]) + (f" and {len(names) - 8} more" if len(names) > 8 else "")
 
 
-def _in_blocks(select: str, table: str, blocks: BlockSet) -> str:
+def in_blocks(select: str, table: str, blocks: BlockSet) -> str:
     return f"""
         SELECT found.* FROM unnest('{blocks.multirange()}'::int8multirange) r (blocks), LATERAL (
             SELECT {select} FROM ONLY {table} t WHERE t.ctid >= format('(%s,0)', lower(r.blocks))::tid
@@ -201,7 +211,7 @@ def _in_blocks(select: str, table: str, blocks: BlockSet) -> str:
 
 async def _digests(session: Session, name: str, blocks: BlockSet) -> set[tuple[str, int]]:
     """Return a digest for each permanent object in these blocks of a catalog."""
-    rows = _in_blocks(f"{_OBJECT_NAMES.get(name, literal(name))} AS name, {row_hash('t.*')} AS hash", name, blocks)
+    rows = in_blocks(f"{_OBJECT_NAMES.get(name, literal(name))} AS name, {row_hash('t.*')} AS hash", name, blocks)
     query = f"SELECT name, sum(hash) FROM ({rows}) WHERE name IS NOT NULL GROUP BY name"
     return {(row[0], row[1]) for row in await session.fetch(query)}
 
@@ -215,7 +225,7 @@ async def _write_rows(snapshots: Snapshots, table: TableDifference, xid: int, fi
 
         body = as_text([column.name for column in table.columns])
         query = " UNION ALL ".join(
-            _in_blocks(
+            in_blocks(
                 f"{leaf.file_number}::oid, t.tableoid, t.ctid, {as_text(leaf.key)} AS key, {body} AS body",
                 leaf.relation.name,
                 leaf.blocks,

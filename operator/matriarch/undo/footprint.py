@@ -12,16 +12,16 @@ from pathlib import Path
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.timeline import WalPosition, canonical
-from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd
+from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd, XidHorizon
 from matriarch.undo.wal import MAY_STILL_ARRIVE, ArchivedWal
 
 _GROUP = 8  # blocks for each byte of a BlockSet, which makes 16 MiB for a terabyte
 
 
 class BlockSet:
-    def __init__(self) -> None:
-        self._groups = bytearray()
+    def __init__(self, leading: int = 0) -> None:
+        """Start with the first `leading` blocks."""
+        self._groups = bytearray([1]) * -(-leading // _GROUP)
 
     def add(self, block: int) -> None:
         if (group := block // _GROUP) >= len(self._groups):
@@ -41,7 +41,6 @@ class BlockSet:
 class Footprint:
     xid: int
     commit: TransactionEnd
-    position: WalPosition  # inside the commit record
     blocks: dict[tuple[int, int], BlockSet]  # by database OID and file number
     links: Path
     """COPY text in WAL order: a file number, the old TID and the new TID. The halves of a move lack one TID each."""
@@ -51,14 +50,19 @@ class Footprint:
         return max((database for database, _ in self.blocks), default=0)
 
 
-def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
-    """Raises Refused unless the archive has all WAL from the transaction's first write to its commit."""
+def horizon_of(wal: ArchivedWal, xid: int) -> XidHorizon:
     if (horizon := wal.horizon_before(xid)) is None:
         raise Refused(
             f"Transaction {xid} may have begun before {wal.name(min(wal.stored))}, the oldest archived WAL. Use "
             "`matriarch restore --table` with a backup from before its commit.",
             reason=Reason.TARGET_TOO_EARLY,
         )
+    return horizon
+
+
+def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
+    """Raises Refused unless the archive has all WAL from the transaction's first write to its commit."""
+    horizon = horizon_of(wal, xid)
     commit = _find_commit(wal, xid, horizon.lsn)
 
     @lru_cache(maxsize=1024)
@@ -85,8 +89,7 @@ def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
                 links.write(b"%b\t(%b,%b)\t\\N\n" % (file, block, fields["item"]))
             elif record.kind == "insert" and has_moves:
                 links.write(b"%b\t\\N\t(%b,%b)\n" % (file, block, fields["item"]))
-    position = canonical(WalPosition(wal.live.timeline, commit.lsn + 1), wal.live.history)
-    return Footprint(xid, commit, position, dict(blocks), folder / "links")
+    return Footprint(xid, commit, dict(blocks), folder / "links")
 
 
 def _find_commit(wal: ArchivedWal, xid: int, start: int) -> TransactionEnd:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from datetime import datetime
 
 import asyncpg
 
@@ -18,7 +17,7 @@ from matriarch.jobs.report_server import report_server
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.reports.undo import CONFLICT_KINDS, TableChanges, TransactionList, UndoResult, summarize
-from matriarch.undo.run import UndoRequest, list_transactions, undo
+from matriarch.undo.run import run_task
 
 _LISTED = 5  # entries of each list in a message
 
@@ -46,25 +45,18 @@ async def _run_and_report(job: Job, task: UndoTask) -> Result:
 async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
     live, source = live_server(job), RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
     try:
-        if task.transaction is None:
-            since = datetime.fromisoformat(task.since)
-            return UndoReport(listing=await list_transactions(live, source, since, limit=task.limit))
-        request = UndoRequest(
-            transaction=task.transaction,
-            apply=task.apply,
-            skip_conflicts=task.skip_conflicts,
-            skip_tables=task.skip_tables,
-            samples=samples,
-        )
-        result, rows = await undo(live, source, request)
+        return await run_task(live, source, task, samples=samples)
     except asyncpg.PostgresError as error:  # the runner would log its text, which can quote a row
         raise Unavailable(f"PostgreSQL reported {type(error).__name__}.", reason=Reason.INTERNAL) from None
-    return UndoReport(result=result, samples=rows)
 
 
 def _list_result(listing: TransactionList) -> Result:
-    entries = [f"{each.id} at {each.committed} ({_changes(each.tables)})" for each in listing.transactions]
-    message = f"Largest transactions: {_first(entries)}."
+    entries = [
+        (f"{each.commits} commits from {each.committed} to" if each.commits > 1 else f"{each.id} at")
+        + f" {each.until} (LSN {each.lsn}; {_first(each.changes)})"
+        for each in listing.entries
+    ]
+    message = f"Removals and largest transactions: {_first(entries)}."
     return Result(ok=True, task="undo", reason=Reason.COMPLETED, message=message, warnings=listing.warnings)
 
 
@@ -80,10 +72,7 @@ def _undo_result(result: UndoResult) -> Result:
 
 
 def _changes(tables: Sequence[TableChanges]) -> str:
-    verbs = ("inserted", "updated", "deleted")
-    return _first(
-        [f"{each.table}: {rows} {verb}" for each in tables for verb in verbs if (rows := getattr(each, verb))]
-    )
+    return _first([f"{each.table}: {rows} {verb}" for each in tables for verb, rows in each.counts.items()])
 
 
 def _first(entries: Sequence[str]) -> str:

@@ -11,9 +11,11 @@ from matriarch.common.cancellation import in_thread
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.sql.server import Session
 from matriarch.undo import live
-from matriarch.undo.footprint import Footprint
+from matriarch.undo.footprint import BlockSet
 from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd
 from matriarch.undo.wal import ArchivedWal
+
+Blocks = dict[tuple[int, int], BlockSet]  # by database OID and file number
 
 _TABLES = """
     CREATE TEMP TABLE undo_later (n bigint, xid xid8, kind text, file oid, old tid, new tid);
@@ -22,7 +24,7 @@ _TABLES = """
 """
 
 
-async def load_later_writes(session: Session, source: RecoverySource, footprint: Footprint, folder: Path) -> str:
+async def load_later_writes(session: Session, source: RecoverySource, blocks: Blocks, start: int, folder: Path) -> str:
     """Fill two temporary tables. Return the name of the first missing WAL segment, or "" if there is no gap.
 
     `undo_later` has the writes in WAL order, including aborted ones. `undo_reversals` has the transactions and
@@ -34,26 +36,22 @@ async def load_later_writes(session: Session, source: RecoverySource, footprint:
     await session.execute(_TABLES)
     with tempfile.TemporaryDirectory(dir=folder) as own:
         wal = await in_thread(lambda: ArchivedWal(source, facts, Path(own)))
-        await in_thread(lambda: _write_files(wal, footprint, reversals, Path(own)))
+        await in_thread(lambda: _write_files(wal, blocks, start, reversals, Path(own)))
         for name in ("undo_later", "undo_reversals"):
             await session.copy_to_table(name, source=Path(own, name))
     await session.execute("CREATE INDEX ON undo_later (file, old, n)")
-    missing = wal.first_missing(footprint.commit.lsn // SEGMENT_SIZE)
+    missing = wal.first_missing(start // SEGMENT_SIZE)
     return wal.name(missing) if missing <= newest else ""
 
 
-def _write_files(wal: ArchivedWal, footprint: Footprint, reversals: set[int], folder: Path) -> None:
-    followed = deepcopy(footprint.blocks)
+def _write_files(wal: ArchivedWal, blocks: Blocks, start: int, reversals: set[int], folder: Path) -> None:
+    followed = deepcopy(blocks)
     with (folder / "undo_later").open("wb") as writes, (folder / "undo_reversals").open("w") as xids:
-        for number, record in enumerate(wal.read(footprint.commit.lsn, rows=True), 1):
+        for number, record in enumerate(wal.read(start, rows=True), 1):
             if isinstance(record, TransactionEnd) and record.xid in reversals:
                 xids.writelines(f"{wal.full_xid(xid)}\n" for xid in (record.xid, *record.subtransactions))
             if not isinstance(record, RowChange) or record.kind in ("insert", "copy"):
                 continue
-            fields, is_update = record.fields, record.kind == "update"
-            at = fields.group("block", "item")
-            old = (fields["old_block"] or at[0], fields["old_item"]) if is_update else at
-            if int(old[0]) in followed.get(record.relation, ()):
-                followed[record.relation].add(int(at[0]))
-                head = b"%d\t%d\t%b\t%b" % (number, wal.full_xid(record.xid), record.kind.encode(), fields["file"])
-                writes.write(b"%b\t(%b,%b)\t%b\n" % (head, *old, b"(%b,%b)" % at if is_update else b"\\N"))
+            if record.old_block in followed.get(record.relation, ()):
+                followed[record.relation].add(int(record.fields["block"]))
+                writes.write(b"%d\t%d\t%b\n" % (number, wal.full_xid(record.xid), record.link()))

@@ -45,6 +45,7 @@ class LiveFacts:
     history: tuple[Switch, ...]
     next_xid: int
     databases: dict[int, str]  # those that accept connections, by OID
+    logs_truncate: bool
 
 
 @asynccontextmanager
@@ -82,6 +83,7 @@ async def read_live_facts(session: Session) -> LiveFacts:
         history=parse_history(timeline, (history or b"").decode(errors="replace")),
         next_xid=int(await session.fetchval("SELECT pg_snapshot_xmax(pg_current_snapshot())::text")),
         databases={row["oid"]: row["datname"] for row in databases},
+        logs_truncate=await session.fetchval("SHOW wal_level") == "logical",
     )
 
 
@@ -106,14 +108,14 @@ async def require_committed(session: Session, xid: int) -> None:
         raise Refused(f"Transaction {xid} {state}, so there is nothing to undo.", reason="NotFound")
 
 
-def undo_marker(xid: int) -> str:
+def undo_marker(name: str) -> str:
     """Return the name of the replication origin that records an undo. It commits with it, and is in no schema."""
-    return f"matriarch_undo_{xid}"
+    return f"matriarch_undo_{name}"
 
 
-async def is_undone(session: Session, xid: int) -> bool:
+async def is_undone(session: Session, name: str) -> bool:
     query = "SELECT EXISTS (SELECT FROM pg_replication_origin WHERE roname = $1)"
-    if not await session.fetchval(query, undo_marker(xid)):
+    if not await session.fetchval(query, undo_marker(name)):
         return False
     # A commit whose connection was lost may not have reached the synchronous standbys. This later one waits for them.
     await session.execute("SELECT pg_logical_emit_message(true, 'matriarch_undo', '')", timeout=ARCHIVE_WAIT)
@@ -123,8 +125,8 @@ async def is_undone(session: Session, xid: int) -> bool:
 async def undos_and_undone(session: Session) -> list[int]:
     """Return the IDs of all undos, and of the transactions that they reverted."""
     query = """SELECT xmin, undone::bigint FROM pg_replication_origin,
-               substring(roname, '^matriarch_undo_([0-9]+)$') undone WHERE undone IS NOT NULL"""
-    return [xid for row in await session.fetch(query) for xid in row]
+               substring(roname, '^matriarch_undo_([0-9]+)$') undone WHERE starts_with(roname, 'matriarch_undo_')"""
+    return [xid for row in await session.fetch(query) for xid in row if xid]
 
 
 def error_without_values(error: Exception) -> str:

@@ -6,6 +6,7 @@ import re
 from array import array
 from dataclasses import dataclass
 from datetime import datetime
+from typing import NamedTuple
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -21,7 +22,7 @@ _UPDATE = re.compile(
     + rb"(?:[^,]*, blkref #1: rel \S+ blk (?P<old_block>\d+))?"
 )
 _ROW_CHANGES = {
-    b"INSERT": ("insert", re.compile(rb"off: (?P<item>\d+).*?" + _BLOCK)),
+    b"INSERT": ("insert", re.compile(rb"off: (?P<item>\d+).*?flags: 0x(?P<flags>\w+)" + _BLOCK)),
     b"MULTI_INSERT": ("copy", re.compile(rb"ntuples: (?P<rows>\d+).*?" + _BLOCK)),
     b"DELETE": ("delete", re.compile(rb"off: (?P<item>\d+).*?flags: 0x(?P<flags>\w+)" + _BLOCK)),
     b"UPDATE": ("update", _UPDATE),
@@ -31,7 +32,19 @@ _ENDS = (b"COMMIT", b"COMMIT_PREPARED", b"ABORT", b"ABORT_PREPARED")
 _END = re.compile(rb" (?:(\d+): )?(\S+ \S+) UTC")
 _SUBTRANSACTIONS = re.compile(rb"; subxacts:([ \d]+)")
 _NEXT_XID = {b"RUNNING_XACTS": re.compile(rb"nextXid (\d+)"), b"CHECKPOINT_SHUTDOWN": re.compile(rb"; xid \d+:(\d+)")}
+_DROPPED = re.compile(rb"; dropped stats:([ \d/]+)")
+_RELATION_EVENTS = {  # Other records of the same names, such as VACUUM's TRUNCATE, do not match.
+    b"LOCK": ("lock", re.compile(rb" xid \d+ db (\d+) rel (\d+) ?$")),
+    b"CREATE": ("create", re.compile(rb" \S+/(\d+)/(\d+)$")),
+    b"TRUNCATE": ("truncate", re.compile(rb"().* relids: \[([\d, ]+)\]")),
+}
+_ON_TOAST = 0x10  # XLH_INSERT_ON_TOAST_RELATION, which needs wal_level = logical
 _PARTITION_MOVE = 0x10  # XLH_DELETE_IS_PARTITION_MOVE
+
+
+class RecordPosition(NamedTuple):
+    lsn: int
+    previous_lsn: int
 
 
 @dataclass(slots=True)
@@ -47,6 +60,36 @@ class RowChange:
         """Return the database's OID, which is 0 for a shared catalog, and the file number."""
         return int(self.fields["database"]), int(self.fields["file"])
 
+    @property
+    def old_block(self) -> int:
+        return int((self.kind == "update" and self.fields["old_block"]) or self.fields["block"])
+
+    @property
+    def is_toast(self) -> bool:
+        return self.kind == "insert" and bool(int(self.fields["flags"], 16) & _ON_TOAST)
+
+    def link(self) -> bytes:
+        """Return COPY text for an update or a delete: the kind, the file number, the old TID and the new one."""
+        fields, at = self.fields, b"(%b,%b)" % self.fields.group("block", "item")
+        tids = (b"(%d,%b)" % (self.old_block, fields["old_item"]), at) if self.kind == "update" else (at, b"\\N")
+        return b"\t".join((self.kind.encode(), fields["file"], *tids))
+
+
+@dataclass(slots=True)
+class RelationEvent:
+    xid: int
+    kind: str  # lock (ACCESS EXCLUSIVE), create (a file), or truncate, which needs wal_level = logical
+    database: int  # 0 for truncate
+    numbers: tuple[int, ...]  # OIDs, or the file's number
+    position: RecordPosition
+
+
+@dataclass(slots=True)
+class DatabaseUpdate:
+    """An in-place update of pg_database. DROP DATABASE makes the database unusable with one, before it commits."""
+
+    lsn: int
+
 
 @dataclass(slots=True)
 class TransactionEnd:
@@ -57,6 +100,17 @@ class TransactionEnd:
     previous_lsn: int
     subtransactions: array[int]  # without those that were rolled back earlier
     drops_files: bool
+    dropped_relations: list[int]  # OIDs, also of indexes, views and temporary tables
+    dropped_databases: list[int]
+
+    @property
+    def position(self) -> RecordPosition:
+        return RecordPosition(self.lsn, self.previous_lsn)
+
+    @property
+    def timestamp(self) -> str:
+        """The time as text that sorts in order."""
+        return f"{self.time:%Y-%m-%dT%H:%M:%S.%f}Z"
 
 
 @dataclass(slots=True)
@@ -67,11 +121,11 @@ class XidHorizon:
     next_xid: int
 
 
-Record = RowChange | TransactionEnd | XidHorizon
+Record = RowChange | RelationEvent | DatabaseUpdate | TransactionEnd | XidHorizon
 
 
 def parse_record(line: bytes) -> Record | None:
-    """Return None for a record that changes no row and ends no transaction. Raises Refused for an unknown format."""
+    """Return None for a record that undo does not need. Raises Refused for an unknown format."""
     if (header := _HEADER.match(line)) is None:
         return None  # the continuation of a name with a line break
     name, at = header[4], header.end()
@@ -82,7 +136,8 @@ def parse_record(line: bytes) -> Record | None:
             return RowChange(int(header[1]), "move" if is_move else kind, fields)
     elif name in _ENDS:
         if end := _END.match(line, at):
-            listed = _SUBTRANSACTIONS.search(line, at)
+            listed, statistics = _SUBTRANSACTIONS.search(line, at), _DROPPED.search(line, at)
+            dropped = [each.split(b"/") for each in statistics[1].split()] if statistics else []
             return TransactionEnd(
                 xid=int(end[1] or header[1]),
                 is_commit=name.startswith(b"COMMIT"),
@@ -91,15 +146,29 @@ def parse_record(line: bytes) -> Record | None:
                 previous_lsn=parse_lsn(header[3].decode()),
                 subtransactions=array("I", (int(xid[0]) for xid in re.finditer(rb"\d+", listed[1])) if listed else ()),
                 drops_files=b"; rels:" in line,
+                dropped_relations=[int(oid) for kind, _, oid in dropped if kind == b"2"],
+                dropped_databases=[int(oid) for kind, oid, _ in dropped if kind == b"1"],
             )
     elif name not in _NEXT_XID:
-        return None
+        return _parse_ddl(header, line)
     elif horizon := _NEXT_XID[name].search(line, at):
         return XidHorizon(parse_lsn(header[2].decode()), int(horizon[1]))
     raise Refused(
         f"pg_waldump prints the {name.decode()} record at {header[2].decode()} in an unknown format.",
         reason=Reason.VERSION_UNSUPPORTED,
     )
+
+
+def _parse_ddl(header: re.Match[bytes], line: bytes) -> RelationEvent | DatabaseUpdate | None:
+    if header[4] == b"INPLACE" and b" rel 1664/0/1262 " in line:
+        return DatabaseUpdate(parse_lsn(header[2].decode()))
+    if header[4] not in _RELATION_EVENTS or header[1] == b"0":  # A checkpoint repeats the locks that are held.
+        return None
+    kind, pattern = _RELATION_EVENTS[header[4]]
+    if (found := pattern.match(line, header.end())) is None:
+        return None
+    position = RecordPosition(parse_lsn(header[2].decode()), parse_lsn(header[3].decode()))
+    return RelationEvent(int(header[1]), kind, int(found[1] or 0), tuple(map(int, found[2].split(b","))), position)
 
 
 def record_lsn(line: bytes) -> int | None:

@@ -1,10 +1,10 @@
-"""List, preview and undo transactions. The caller must set a timeout.
+"""List commits, and preview or undo a transaction or a span of time. The caller must set a timeout.
 
 Archiving    Close the current WAL segment, and wait until it is archived.
-Searching    Read the WAL with pg_waldump (ranking.py, footprint.py).
+Searching    Read the WAL with pg_waldump (listing/, footprint.py, span/search.py).
 Restoring    Restore a physical backup into a temporary server.
-Replaying    Take snapshots just before and just after the commit (snapshots.py).
-Reading      Write the difference to files (difference.py).
+Replaying    Stop just before and just after the mistake (snapshots.py, span/before.py).
+Reading      Write the difference to files (difference.py, span/difference.py).
 Comparing    Compare it with the live rows (revert/plan.py). If some were written again, search the later WAL
              (later_writes.py), and compare once more (revert/identity.py).
 Checking     Find the conflicts (revert/conflicts.py).
@@ -14,10 +14,12 @@ Reverting    Create a restore point, write the rows and commit (revert/transacti
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -26,23 +28,30 @@ import asyncpg
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.postgres.timeline import follows
-from matriarch.reports.undo import RowSample, TransactionList, UndoResult
+from matriarch.jobs.live_spec import UndoReport, UndoTask
+from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.timeline import WalPosition, canonical, follows
+from matriarch.reports.undo import RowSample, TransactionList, UndoResult, span_warnings
 from matriarch.sql.server import Server, Session
-from matriarch.undo import live, ranking
+from matriarch.undo import live
 from matriarch.undo.catalog import cannot_undo
 from matriarch.undo.difference import TableDifference, write_difference
-from matriarch.undo.footprint import Footprint, find_footprint
+from matriarch.undo.footprint import find_footprint
 from matriarch.undo.later_writes import load_later_writes
+from matriarch.undo.listing.commits import CommitReader, ListRequest
+from matriarch.undo.listing.names import read_former_names
 from matriarch.undo.records import full_xid
-from matriarch.undo.revert.transaction import UndoRequest, revert
+from matriarch.undo.revert.transaction import Span, UndoRequest, revert
 from matriarch.undo.snapshots import around_commit
-from matriarch.undo.unrelated_files import unrelated_files
+from matriarch.undo.span.difference import write_span_difference
+from matriarch.undo.span.search import find_span
+from matriarch.undo.span.tables import select_tables, warn_of_related_tables
+from matriarch.undo.unrelated_files import try_without, unrelated_files
 from matriarch.undo.wal import ArchivedWal
 
-__all__ = ["UndoRequest", "list_transactions", "undo"]
+__all__ = ["ListRequest", "Span", "UndoRequest", "list_transactions", "run_task", "undo"]
 
 ATTEMPTS = 5
 RECONNECT_WAIT = 120.0  # seconds
@@ -60,9 +69,29 @@ _IS_MEMBER = """
 """
 
 
-async def list_transactions(
-    server: Server, source: RecoverySource, since: datetime, limit: int = 20
-) -> TransactionList:
+@dataclass(frozen=True, slots=True)
+class _Mistake:
+    name: str
+    database: int
+    last_commit: int  # LSN
+    tables: list[TableDifference]
+    result: UndoResult
+
+
+async def run_task(server: Server, source: RecoverySource, task: UndoTask, *, samples: int) -> UndoReport:
+    since, until = datetime.fromisoformat(task.since), datetime.fromisoformat(task.until) if task.until else None
+    mistake: int | Span | None = task.transaction
+    if task.whole_span and until:
+        mistake = Span(since, until, task.tables, task.columns, task.delete_inserted, task.database)
+    if mistake is None:
+        listed = ListRequest(since, task.limit, until, task.tables, task.database)
+        return UndoReport(listing=await list_transactions(server, source, listed))
+    request = UndoRequest(mistake, task.apply, task.skip_conflicts, task.skip_tables, samples)
+    result, rows = await undo(server, source, request)
+    return UndoReport(result=result, samples=rows)
+
+
+async def list_transactions(server: Server, source: RecoverySource, request: ListRequest) -> TransactionList:
     with _workspace(source) as folder:
         source.tracker.step("Archiving")
         async with live.superuser_session(server) as session:
@@ -70,11 +99,24 @@ async def list_transactions(
             newest = await live.archive_current_wal(session)
         source.tracker.step("Searching")
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
-        names = await ranking.read_table_names(server, facts)
-        found, warnings = await in_thread(lambda: ranking.largest_transactions(wal, names, since, limit, folder))
-    if wal.last < newest:
-        warnings.append(f"{wal.name(wal.last + 1)} is not archived yet, so the newest transactions are not listed.")
-    return TransactionList(transactions=found, warnings=tuple(warnings))
+        reader, omitted = CommitReader(wal, request, folder), frozenset[str]()
+        for oid, database in facts.databases.items():
+            if database != "template1":  # A session there would block CREATE DATABASE.
+                async with live.superuser_session(server, database) as session:
+                    await reader.names[oid].read(session)
+                    omitted |= await unrelated_files(session, [])
+        listing = await in_thread(lambda: reader.read_list(newest))
+        if not reader.unnamed:
+            return listing
+        why = "no physical backup is older than the drop"
+        try:
+            await try_without(omitted, partial(read_former_names, source, wal, reader.names, reader.unnamed))
+        except (MatriarchError, asyncpg.PostgresError, *live.CONNECTION_ERRORS) as error:
+            why = live.error_without_values(error).rstrip(".")
+        source.tracker.step("Searching")
+        listing = await in_thread(lambda: reader.read_list(newest))
+    unknown = [f"The names of some dropped tables or columns are unknown: {why}."] if reader.unnamed else []
+    return replace(listing, warnings=(*listing.warnings, *unknown))
 
 
 async def undo(
@@ -84,42 +126,73 @@ async def undo(
     with _workspace(source) as folder:
         source.tracker.step("Archiving")
         async with live.superuser_session(server) as session:
-            facts = await live.read_live_facts(session)
-            xid = full_xid(request.transaction, facts.next_xid)
-            await live.require_committed(session, xid)
-            if await live.is_undone(session, xid):
-                return UndoResult(outcome="AlreadyUndone", transaction=xid), ()
-            await live.archive_current_wal(session)
+            facts, target = await live.read_live_facts(session), request.mistake
+            if isinstance(target, int):
+                target = full_xid(target, facts.next_xid)
+                await live.require_committed(session, target)
+                if await live.is_undone(session, str(target)):
+                    return UndoResult(outcome="AlreadyUndone", transaction=target), ()
+            newest = await live.archive_current_wal(session)
         source.tracker.step("Searching")
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
-        footprint = await in_thread(lambda: find_footprint(wal, xid, folder))
-        database = await _require_database(server, facts, footprint)
-        async with live.superuser_session(server, database) as session:
-            omitted = await unrelated_files(session, footprint)
-        tables, warnings = await _read_difference(source, wal, footprint, request, folder, omitted)
-        committed = footprint.commit.time.isoformat().replace("+00:00", "Z")
-        result = UndoResult(
-            outcome="Previewed", transaction=xid, committed=committed, database=database, warnings=tuple(warnings)
-        )
-        return await _revert_with_retries(server, facts, footprint, tables, request, result, source, folder)
+        if isinstance(target, int):
+            mistake = await _read_transaction(server, source, wal, target, request.skip_tables, folder)
+        else:
+            mistake = await _read_span(server, source, wal, target, newest, folder)
+        result, samples = await _revert_with_retries(server, facts, mistake, request, source, folder)
+    return replace(result, warnings=(*span_warnings(result), *result.warnings)), samples
 
 
-async def _read_difference(
-    source: RecoverySource,
-    wal: ArchivedWal,
-    footprint: Footprint,
-    request: UndoRequest,
-    folder: Path,
-    omitted: frozenset[str],
-) -> tuple[list[TableDifference], list[str]]:
-    try:
+async def _read_transaction(
+    server: Server, source: RecoverySource, wal: ArchivedWal, xid: int, skip_tables: Sequence[str], folder: Path
+) -> _Mistake:
+    footprint = await in_thread(lambda: find_footprint(wal, xid, folder))
+    if (database := wal.live.databases.get(footprint.database)) is None:
+        raise cannot_undo(f"Transaction {xid} changed no logged table in a database that is still open.")
+    async with live.superuser_session(server, database) as session:
+        await _check_database(session, database)
+        unrelated = await unrelated_files(session, [file for _, file in footprint.blocks])
+
+    async def read(omitted: frozenset[str]) -> tuple[list[TableDifference], list[str]]:
         async with around_commit(source, wal, footprint, omitted) as snapshots:
             source.tracker.step("Reading")
-            return await write_difference(snapshots, footprint, request.skip_tables, folder)
-    except (Corrupt, asyncpg.PostgresError, *live.CONNECTION_ERRORS) as error:
-        if not omitted or (isinstance(error, Corrupt) and error.reason != Reason.RESTORE_FAILED):
-            raise
-    return await _read_difference(source, wal, footprint, request, folder, omitted=frozenset())
+            return await write_difference(snapshots, footprint, skip_tables, folder)
+
+    (tables, warnings), commit = await try_without(unrelated, read), footprint.commit
+    result = UndoResult(
+        outcome="Previewed", transaction=xid, committed=commit.timestamp, database=database, warnings=tuple(warnings)
+    )
+    return _Mistake(str(xid), footprint.database, commit.lsn, tables, result)
+
+
+async def _read_span(
+    server: Server, source: RecoverySource, wal: ArchivedWal, request: Span, newest: int, folder: Path
+) -> _Mistake:
+    database = request.database or server.database or "postgres"
+    if (oid := next((oid for oid, name in wal.live.databases.items() if name == database), None)) is None:
+        raise Refused(f"The server has no database {database}.", reason=Reason.BAD_SPEC)
+    span = await in_thread(lambda: find_span(wal, oid, request.since, request.until, newest, folder))
+    async with live.superuser_session(server, database) as session:
+        await _check_database(session, database)
+        named = await select_tables(session, request.tables, request.columns)
+        related = await warn_of_related_tables(session, named, span)
+        files = [leaf.file_number for table in named for leaf in table.live.leaves.values()]
+        unrelated = await unrelated_files(session, files)
+    read = partial(write_span_difference, source, wal, span, named, delete_inserted=request.delete_inserted)
+    tables, warnings = await try_without(unrelated, read)
+    result = UndoResult(
+        outcome="Previewed",
+        transaction=0,
+        committed=span.first.timestamp,
+        until=span.last.timestamp,
+        lsn=format_lsn(span.first.lsn),
+        database=database,
+        warnings=(*related, *warnings),
+    )
+    # The same span can be undone again for other tables or columns.
+    selection = sorted((table.root.oid, sorted(table.span.reverted)) for table in tables if table.span)
+    digest = hashlib.sha256(repr((oid, span.first.lsn, span.last.lsn, selection, request.delete_inserted)).encode())
+    return _Mistake(f"span-{digest.hexdigest()[:12]}", oid, span.last.lsn, tables, result)
 
 
 @contextmanager
@@ -138,33 +211,30 @@ def _workspace(source: RecoverySource) -> Iterator[Path]:
         raise cannot_undo(message) from None
 
 
-async def _require_database(server: Server, facts: live.LiveFacts, footprint: Footprint) -> str:
-    if (database := facts.databases.get(footprint.database)) is None:
-        raise cannot_undo(f"Transaction {footprint.xid} changed no logged table in a database that is still open.")
-    async with live.superuser_session(server, database) as session:
-        if await session.fetchval(_IS_MEMBER):
-            raise Refused(
-                f"{database} is part of a multi-primary or sharded cluster, and one member's WAL does not show a whole "
-                "transaction. Restore the cluster under a new name, and copy the rows from there.",
-                reason=Reason.CANNOT_UNDO,
-            )
-        if await session.fetchval(_IS_READ_ONLY):
-            raise Refused(
-                f"{database} has default_transaction_read_only on, as after a full volume or an import. Undo writes "
-                "temporary tables even for a preview, so make the database writable first.",
-                reason=Reason.CANNOT_UNDO,
-            )
-    return database
+async def _check_database(session: Session, database: str) -> None:
+    if await session.fetchval(_IS_MEMBER):
+        raise Refused(
+            f"{database} is part of a multi-primary or sharded cluster, and one member's WAL does not show a whole "
+            "transaction. Restore the cluster under a new name, and copy the rows from there.",
+            reason=Reason.CANNOT_UNDO,
+        )
+    if await session.fetchval(_IS_READ_ONLY):
+        raise Refused(
+            f"{database} has default_transaction_read_only on, as after a full volume or an import. Undo writes "
+            "temporary tables even for a preview, so make the database writable first.",
+            reason=Reason.CANNOT_UNDO,
+        )
 
 
-async def _require_same_history(session: Session, before: live.LiveFacts, footprint: Footprint) -> None:
+async def _require_same_history(session: Session, before: live.LiveFacts, mistake: _Mistake) -> None:
     if await session.fetchval("SELECT pg_is_in_recovery()"):
         raise Unavailable("the server is a standby now")
-    now, oid = await live.read_live_facts(session), footprint.database
+    now, oid = await live.read_live_facts(session), mistake.database
+    position = canonical(WalPosition(before.timeline, mistake.last_commit + 1), before.history)
     is_same = (now.system, now.databases.get(oid)) == (before.system, before.databases[oid])
-    if not is_same or not follows(footprint.position, now.timeline, now.history):
+    if not is_same or not follows(position, now.timeline, now.history):
         raise Refused(
-            f"After a failover or a restore, the database no longer contains transaction {footprint.xid}.",
+            f"After a failover or a restore, the database no longer contains {mistake.result.subject}.",
             reason=Reason.CANNOT_UNDO,
         )
 
@@ -172,22 +242,22 @@ async def _require_same_history(session: Session, before: live.LiveFacts, footpr
 async def _revert_with_retries(
     server: Server,
     facts: live.LiveFacts,
-    footprint: Footprint,
-    tables: Sequence[TableDifference],
+    mistake: _Mistake,
     request: UndoRequest,
-    result: UndoResult,
     source: RecoverySource,
     folder: Path,
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
     """Repeat the transaction after contention or a failover. The marker shows if an unanswered commit succeeded."""
     unconfirmed, attempts, deadline = None, 0, None
+    tables, result = mistake.tables, mistake.result
+    blocks = {(mistake.database, leaf.file_number): leaf.blocks for table in tables for leaf in table.leaves}
     while True:
         try:
             async with live.superuser_session(server, result.database) as session:
-                await _require_same_history(session, facts, footprint)
+                await _require_same_history(session, facts, mistake)
                 attempts, deadline = attempts + 1, None
-                load_later = partial(load_later_writes, session, source, footprint, folder)
-                done, samples = await revert(session, tables, request, result, source.tracker, load_later)
+                load_later = partial(load_later_writes, session, source, blocks, mistake.last_commit, folder)
+                done, samples = await revert(session, mistake.name, tables, request, result, source.tracker, load_later)
                 if done.outcome == "AlreadyUndone" and unconfirmed:
                     return unconfirmed
                 if done.outcome == "Applied":

@@ -1,8 +1,8 @@
-"""Recover a temporary server on which one session sees the data just before a commit, and another just after it.
+"""Recover a temporary server whose replay can be paused just before any WAL record.
 
-The server starts as a hot standby, and gets the commit's segment with zeros from the commit onward. Replay waits there
-while the first session takes its snapshot. The server then gets the real segment, replays that one record and is
-promoted. The snapshot survives the promotion, so the two sessions differ by exactly one transaction.
+The server starts as a hot standby, and gets the record's segment with zeros from that record onward. Replay waits there
+until it gets more. A snapshot taken before the last commit survives the promotion, so that two sessions can differ by
+exactly one transaction.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -32,16 +32,25 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Target, route
 from matriarch.decide.verdict import Verdict
-from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_start
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.postgres.sql import literal
 from matriarch.postgres.timeline import WalPosition, follows
 from matriarch.sql.server import Session
 from matriarch.undo.footprint import Footprint
 from matriarch.undo.live import CONNECTION_ERRORS, superuser_session
+from matriarch.undo.records import RecordPosition
 from matriarch.undo.wal import ArchivedWal
 
 _POLL = 0.1  # seconds
 _STUCK_AFTER = 25  # requests for one segment
+_PAUSED_FETCH = 10.0  # seconds between the requests of a paused standby
+# The server is not consistent yet, replay has cancelled the query, or recovery has just ended.
+_WHILE_REPLAYING = (
+    Unavailable,
+    asyncpg.TransactionRollbackError,
+    asyncpg.ObjectNotInPrerequisiteStateError,
+    *CONNECTION_ERRORS,
+)
 _STANDBY = {
     "hot_standby": "on",
     "recovery_target_inclusive": "on",
@@ -52,7 +61,6 @@ _STANDBY = {
 
 @dataclass(frozen=True, slots=True)
 class Snapshots:
-    place: TemporaryServer
     before: Session  # read-only
     after: Session
 
@@ -61,8 +69,19 @@ class _WithholdingFetcher(PlanFetcher):
     withheld_from: int | None = None
     newest = ""
     repeats = 0
+    is_closed = False
+    resumed: asyncio.Event | None = None
+
+    def resume(self) -> None:
+        if self.resumed is not None:
+            self.resumed.set()
 
     async def fetch(self, text: str) -> FetchResult:
+        if self.resumed is not None:  # A paused standby would download its segment five times a second.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.resumed.wait(), _PAUSED_FETCH)
+        if self.is_closed:
+            return FetchResult("no", "the server has stopped")
         found = await super().fetch(text)
         if "." in text:
             return found
@@ -77,99 +96,151 @@ class _WithholdingFetcher(PlanFetcher):
         return found
 
 
-class _NoSnapshotError(Exception):
+class _NoSnapshotError(Corrupt):
     """A standby takes no snapshot while a transaction is open that had over 64 subtransactions at the backup."""
+
+
+@dataclass(slots=True)
+class Standby:
+    _place: TemporaryServer
+    _fetcher: _WithholdingFetcher
+    omitted: frozenset[str]
+    position: RecordPosition  # of the first record that is not replayed
+
+    @asynccontextmanager
+    async def session(self, database: int) -> AsyncIterator[Session]:
+        async with self._place.server.session("postgres", name="matriarch undo") as session:
+            name = await session.fetchval("SELECT datname FROM pg_database WHERE oid = $1", database)
+        if name is None:
+            message = "The database was created later. A dropped database needs a point-in-time recovery."
+            raise Refused(message, reason=Reason.CANNOT_UNDO)
+        async with superuser_session(self._place.server, name) as session:
+            await session.execute("SET lock_timeout = '10s'")  # A paused replay never releases a lock.
+            yield session
+
+    async def pause_before(self, position: RecordPosition) -> None:
+        self.position = position
+        await self._replay(position.lsn, f"pg_last_wal_replay_lsn() > '{format_lsn(position.previous_lsn)}'")
+        self._fetcher.resumed = asyncio.Event()
+
+    async def promote(self) -> None:
+        """Replay up to and including the last record, and make the server writable."""
+        await self._replay(None, "NOT pg_is_in_recovery()")
+
+    async def _replay(self, withheld_from: int | None, is_done: str) -> None:
+        self._fetcher.withheld_from, self._fetcher.repeats = withheld_from, 0
+        self._fetcher.resume()
+        await explaining_wal_failures(partial(self._wait_until, is_done), self._fetcher.failures)
+
+    async def _wait_until(self, is_done: str) -> None:
+        place, fetcher = self._place, self._fetcher
+        query = f"SELECT {is_done}, pg_last_wal_replay_lsn()"
+        while True:
+            await asyncio.sleep(_POLL)
+            is_stuck, is_open = fetcher.repeats > _STUCK_AFTER, False
+            try:
+                place.check_running()
+                async with place.server.session("postgres", name="matriarch undo") as session:
+                    ((has_arrived, replayed),) = await session.fetch(query)
+                    if has_arrived:
+                        break
+                    is_open = True
+                    if await session.fetchval("SELECT pg_is_wal_replay_paused()"):
+                        await _launch_with_limits(place)
+            except Corrupt:
+                if not await _launch_with_limits(place):
+                    raise
+            except _WHILE_REPLAYING:
+                pass
+            if is_stuck:
+                is_at_record = segment_start(fetcher.newest) + SEGMENT_SIZE > self.position.lsn
+                if is_at_record and not is_open:
+                    raise _NoSnapshotError("The standby accepts no connections.", reason=Reason.RESTORE_FAILED)
+                raise _stuck(fetcher)
+        if fetcher.withheld_from is not None and replayed > fetcher.withheld_from:
+            message = f"Recovery did not stop at {format_lsn(fetcher.withheld_from)}."
+            raise Corrupt(message, reason=Reason.RESTORE_FAILED)
+
+
+@asynccontextmanager
+async def paused_standby(
+    source: RecoverySource, wal: ArchivedWal, first: RecordPosition, last: int, omitted: frozenset[str]
+) -> AsyncIterator[Standby]:
+    """Yield a standby that waits before the record `first`, and can continue to the one at the LSN `last`."""
+    ended_by = first.lsn
+    while True:
+        plan = await in_thread(partial(_plan, source, wal, first.lsn, last, ended_by))
+        async with restored_files(source, plan, omitted) as place:
+            fetcher = _WithholdingFetcher(source, plan, place)
+            standby, fetcher.withheld_from = Standby(place, fetcher, omitted, first), first.lsn
+            (place.data / "recovery.signal").rename(place.data / "standby.signal")
+            place.overrides |= _STANDBY
+            async with fetcher.serving():
+                await _launch_with_limits(place)
+                try:
+                    await standby.pause_before(first)
+                except _NoSnapshotError:
+                    ended_by = base_of(plan.opened.body).stop - 1
+                    continue
+                try:
+                    yield standby
+                finally:
+                    await in_thread(place.stop)
+                    fetcher.is_closed = True
+                    fetcher.resume()
+                return
 
 
 @asynccontextmanager
 async def around_commit(
     source: RecoverySource, wal: ArchivedWal, footprint: Footprint, omitted: frozenset[str]
 ) -> AsyncIterator[Snapshots]:
-    ended_by = footprint.commit.lsn
-    while True:
-        plan = await in_thread(partial(_plan, source, wal, footprint, ended_by))
-        async with restored_files(source, plan, omitted) as place, AsyncExitStack() as sessions:
-            fetcher = _WithholdingFetcher(source, plan, place)
-            try:
-                async with fetcher.serving():
-                    replay = partial(_replay, place, fetcher, footprint, sessions)
-                    snapshots = await explaining_wal_failures(replay, fetcher.failures)
-            except _NoSnapshotError:
-                ended_by = base_of(plan.opened.body).stop - 1
-                continue
-            yield snapshots
-            return
+    async with (
+        paused_standby(source, wal, footprint.commit.position, footprint.commit.lsn, omitted) as standby,
+        standby.session(footprint.database) as before,
+        standby.session(footprint.database) as after,
+    ):
+        await before.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
+        await standby.promote()
+        if await after.fetchval("SELECT pg_xact_status($1::text::xid8)", str(footprint.xid)) != "committed":
+            raise Corrupt(f"Recovery did not stop at the commit of {footprint.xid}.", reason=Reason.RESTORE_FAILED)
+        await roll_back_prepared(after)
+        yield Snapshots(before, after)
 
 
-def _plan(source: RecoverySource, wal: ArchivedWal, footprint: Footprint, ended_by: int) -> RecoveryPlan:
-    store, target = source.open(), Target("lsn", format_lsn(footprint.commit.lsn))
+async def roll_back_prepared(session: Session) -> None:
+    """Release the locks that prepared transactions still hold after the promotion."""
+    for (name,) in await session.fetch("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"):
+        await session.execute(f"ROLLBACK PREPARED {literal(name)}")
+
+
+def can_reach(source: RecoverySource, wal: ArchivedWal, lsn: int) -> bool:
+    try:
+        _plan(source, wal, lsn, lsn, lsn)
+    except Refused:
+        return False
+    return True
+
+
+def _plan(source: RecoverySource, wal: ArchivedWal, first: int, last: int, ended_by: int) -> RecoveryPlan:
+    store, target = source.open(), Target("lsn", format_lsn(last))
     try:
         manifest, _ = choose_backup(store, source.keys, Target("lsn", format_lsn(ended_by)), wal.archive)
     except Refused as error:
         later = " Later ones are on an abandoned timeline, or overlap a transaction with over 64 subtransactions."
         raise Refused(
-            f"{error}{later if ended_by < footprint.commit.lsn else ''} Undo needs a physical backup from before the "
-            "transaction; `matriarch restore --table` works with any backup.",
+            f"{error}{later if ended_by < first else ''} Undo needs a physical backup from before the "
+            "mistake; `matriarch restore --table` works with any backup.",
             reason=error.reason,
         ) from error
     opened = restore.find(store, manifest.body.file, source.keys, source.allow_unencrypted)
     base = base_of(opened.body)
     if not follows(WalPosition(base.timeline, base.stop), wal.live.timeline, wal.live.history):
-        return _plan(source, wal, footprint, base.stop - 1)
+        return _plan(source, wal, first, last, base.stop - 1)
     if isinstance(found := route(base, wal.archive, target), Verdict):
         reason = Reason.WAL_MISSING if found.reason == Reason.TARGET_TOO_LATE else found.reason
         raise Refused(f"{found.message} Use `matriarch restore --table` with an earlier target.", reason=reason)
     return RecoveryPlan(opened, target, wal.archive, found)
-
-
-async def _replay(
-    place: TemporaryServer, fetcher: _WithholdingFetcher, footprint: Footprint, sessions: AsyncExitStack
-) -> Snapshots:
-    commit = footprint.commit
-    fetcher.withheld_from = commit.lsn
-    (place.data / "recovery.signal").rename(place.data / "standby.signal")
-    database = await _replay_until_withheld(place, fetcher, footprint)
-    before = await sessions.enter_async_context(superuser_session(place.server, database))
-    after = await sessions.enter_async_context(superuser_session(place.server, database))
-    await before.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
-    was_before = parse_lsn(await before.fetchval("SELECT pg_last_wal_replay_lsn()::text")) <= commit.lsn
-    fetcher.withheld_from, fetcher.repeats = None, 0
-    while await after.fetchval("SELECT pg_is_in_recovery()"):
-        if fetcher.repeats > _STUCK_AFTER:
-            raise _stuck(fetcher)
-        await asyncio.sleep(_POLL)
-    status = await after.fetchval("SELECT pg_xact_status($1::text::xid8)", str(footprint.xid))
-    if not was_before or status != "committed":
-        raise Corrupt(f"Recovery did not stop at the commit of {footprint.xid}.", reason=Reason.RESTORE_FAILED)
-    for (name,) in await after.fetch("SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"):
-        await after.execute(f"ROLLBACK PREPARED {literal(name)}")  # It may hold locks.
-    return Snapshots(place, before, after)
-
-
-async def _replay_until_withheld(place: TemporaryServer, fetcher: _WithholdingFetcher, footprint: Footprint) -> str:
-    """Replay every record before the commit, and return the name that the database had then."""
-    place.overrides |= _STANDBY
-    await _launch_with_limits(place)
-    query = "SELECT datname FROM pg_database WHERE oid = $1 AND pg_last_wal_replay_lsn() > $2"
-    while True:
-        await asyncio.sleep(_POLL)
-        is_stuck, is_open = fetcher.repeats > _STUCK_AFTER, False
-        try:
-            place.check_running()
-            async with place.server.session("postgres", name="matriarch undo") as session:
-                if name := await session.fetchval(query, footprint.database, footprint.commit.previous_lsn):
-                    return str(name)
-                is_open = True
-                if await session.fetchval("SELECT pg_is_wal_replay_paused()"):
-                    await _launch_with_limits(place)
-        except Corrupt:
-            if not await _launch_with_limits(place):
-                raise
-        except (Unavailable, asyncpg.TransactionRollbackError, *CONNECTION_ERRORS):
-            pass  # The server is not consistent yet, or replay has cancelled the query.
-        if is_stuck:
-            is_at_commit = segment_start(fetcher.newest) + SEGMENT_SIZE > footprint.commit.lsn
-            raise _NoSnapshotError if is_at_commit and not is_open else _stuck(fetcher)
 
 
 async def _launch_with_limits(place: TemporaryServer) -> bool:

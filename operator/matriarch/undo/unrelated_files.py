@@ -1,4 +1,4 @@
-"""Choose the files that the temporary server does not need: those of tables that the transaction did not write.
+"""Choose the files that the temporary server does not need: those of tables that undo does not read.
 
 They are restored as zeros. Replay does not read these, because the first change to a page after the backup's checkpoint
 carries the whole page. A wrong choice cannot change the result: catalogs and written files are always restored, and
@@ -7,8 +7,17 @@ PostgreSQL raises an error for a missing TOAST value or a change to an empty pag
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import asyncpg
+
+from matriarch.common.errors import Corrupt
+from matriarch.common.reasons import Reason
 from matriarch.sql.server import Session
-from matriarch.undo.footprint import Footprint
+from matriarch.undo.live import CONNECTION_ERRORS
+
+T = TypeVar("T")
 
 _UNRELATED = """
     WITH files AS (
@@ -25,7 +34,17 @@ _UNRELATED = """
 """
 
 
-async def unrelated_files(session: Session, footprint: Footprint) -> frozenset[str]:
-    """Return paths in the transaction's database. Other databases stay whole, because replay may copy a template."""
-    rows = await session.fetch(_UNRELATED, [file for _, file in footprint.blocks])
+async def unrelated_files(session: Session, needed: list[int]) -> frozenset[str]:
+    """Return paths in the session's database. Other databases stay whole, because replay may copy a template."""
+    rows = await session.fetch(_UNRELATED, needed)
     return frozenset(path for (path,) in rows if path)
+
+
+async def try_without(omitted: frozenset[str], restore_and_read: Callable[[frozenset[str]], Awaitable[T]]) -> T:
+    """Leave the files out, and start again with all of them if that fails."""
+    try:
+        return await restore_and_read(omitted)
+    except (Corrupt, asyncpg.PostgresError, *CONNECTION_ERRORS) as error:
+        if not omitted or (isinstance(error, Corrupt) and error.reason != Reason.RESTORE_FAILED):
+            raise
+    return await restore_and_read(frozenset())

@@ -7,6 +7,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
@@ -20,9 +21,10 @@ from matriarch.decide.restore.recovery_window import timeline_at
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
 from matriarch.repository.ownership import OWNER
 from matriarch.undo.live import LiveFacts
-from matriarch.undo.records import Record, XidHorizon, full_xid, parse_record, record_lsn
+from matriarch.undo.records import Record, TransactionEnd, XidHorizon, full_xid, parse_record, record_lsn
 
 MAY_STILL_ARRIVE = "After a failover or a store outage, the file may still arrive: try again in a minute."
+_REORDERING = timedelta(seconds=10)  # A commit takes its time before it takes its place in the WAL.
 _BATCH = 8  # segments for one run of pg_waldump
 _CACHED = 16  # segments kept on disk
 _DUMP_TIMEOUT = 900.0  # seconds for one batch
@@ -95,6 +97,26 @@ class ArchivedWal:
             if (lsn := record_lsn(last)) is not None:
                 start, is_resumed = lsn, True
 
+    def read_until(self, start: int, until: datetime | None, *, rows: bool = False) -> Iterator[Record]:
+        """Like `read`, but stop soon after the time `until`."""
+        for record in self.read(start, rows=rows):
+            yield record
+            if until and isinstance(record, TransactionEnd) and record.time - _REORDERING > until:
+                return
+
+    def oldest_connected(self, number: int) -> int:
+        """Return the oldest segment from which the archive reaches `number` without a gap."""
+        while number - 1 in self.stored:
+            number -= 1
+        return number
+
+    def start_before(self, since: datetime) -> tuple[int, bool]:
+        """Return an LSN before the commits from `since` onward, and whether a missing segment may have some of them."""
+        first = next((number for number, time in self.stored.items() if time >= since), self.last)
+        oldest = self.oldest_connected(first)
+        horizons = (self.first_horizon(number, number + 1) for number in range(first - 1, oldest - 1, -1))
+        return next((horizon.lsn for horizon in horizons if horizon), oldest * SEGMENT_SIZE), oldest == first > 1
+
     def first_horizon(self, number: int, until: int) -> XidHorizon | None:
         records = self.read(number * SEGMENT_SIZE, until)
         return next((record for record in records if isinstance(record, XidHorizon)), None)
@@ -134,7 +156,7 @@ class ArchivedWal:
 
     def _dump(self, start: int, end: int, *, rows: bool) -> Iterator[bytes]:
         self._download(range(start // SEGMENT_SIZE, end))
-        managers = ("Transaction", "Standby", "XLOG", *(("Heap", "Heap2") if rows else ()))
+        managers = ("Transaction", "Standby", "XLOG", *(("Heap", "Heap2", "Storage") if rows else ()))
         command = [find_tool("pg_waldump", self.live.major), f"--path={self._folder}", f"--start={format_lsn(start)}"]
         command += [f"--end={format_lsn(end * SEGMENT_SIZE)}", *(f"--rmgr={name}" for name in managers)]
         environment, pipe = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC"}, subprocess.PIPE

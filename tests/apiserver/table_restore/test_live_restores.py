@@ -80,6 +80,24 @@ async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
     assert (undo.apply, undo.limit, undo.report_token_sha256) == (False, 3, "a" * 64)
 
 
+async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> None:
+    await prepare(world, **ARCHIVE)
+    since, until = "2026-03-01T02:00:00.000001+00:00", "2026-03-01T02:00:00.000002+00:00"
+    span = {"all": True, "since": since, "until": until, "tables": ["User"], "confirm": "orders"}
+    for number, bad in enumerate(({"all": True}, {"columns": ["a"], "database": "b"}, {**span, "transaction": "7"})):
+        assert condition(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "BadSpec")
+    await start(world, "span", {"undo": {**span, "columns": ["name"], "deleteInserted": True}})
+    (undo,) = (task(job).undo for job in await world.jobs("undo"))
+    assert (undo.since, undo.until, undo.database, undo.tables, undo.columns) == (
+        since,
+        until,
+        "shop",
+        ("User",),
+        ("name",),
+    )
+    assert (undo.whole_span, undo.delete_inserted, undo.apply) == (True, True, True)
+
+
 async def test_refusals_start_no_job(world: World) -> None:
     await prepare(world)
     role = {"cluster": "orders", "name": "analyst", "preset": "read-only", "schemas": ["old"]}

@@ -131,3 +131,11 @@ def test_the_undo_job_reports_conflicts_without_values(archived: Archived, tmp_p
     assert (stopped.reason, stopped.retryable, applied.ok) == ("UndoConflicts", False, True), (stopped, applied)
     assert sql("SELECT v FROM t ORDER BY id") == [("secret edit",), ("a",)]
     assert "secret" not in listed.to_json() + stopped.to_json() + applied.to_json() + caplog.text
+
+    common["since"] = datetime.now(UTC).isoformat()
+    sql("TRUNCATE t")
+    span = {**common, "until": datetime.now(UTC).isoformat(), "tables": ("t",), "database": "postgres"}
+    assert "TRUNCATE public.t" in run_job(archived, tmp_path, undo=UndoTask(**span)).message
+    refilled = run_job(archived, tmp_path, undo=UndoTask(**span, whole_span=True, apply=True))
+    assert sql("SELECT v FROM t ORDER BY id") == [("secret edit",), ("a",)], refilled
+    assert "secret" not in refilled.to_json() + caplog.text

@@ -90,11 +90,13 @@ class Site:
         return RecoverySource(self.spec, (KEY,), self.folder / "work")
 
     def transactions(self, since: datetime, limit: int = 20):
-        return in_loop(run.list_transactions(self.postgres.server(), self.source, since, limit)).transactions
+        return in_loop(
+            run.list_transactions(self.postgres.server(), self.source, run.ListRequest(since, limit))
+        ).transactions
 
-    def undo(self, xid: int, **options):
+    def undo(self, mistake: int | run.Span, **options):
         """Apply an undo unless `apply` is False, and keep its row values in `samples`."""
-        request = run.UndoRequest(xid, **{"apply": True, "samples": 1000, **options})
+        request = run.UndoRequest(mistake, **{"apply": True, "samples": 1000, **options})
         try:
             result, self.samples = in_loop(
                 asyncio.wait_for(run.undo(self.postgres.server(), self.source, request), 120)

@@ -53,6 +53,8 @@ def test_timeline_switches_before_and_after_the_mistake(place):
         site.commit("UPDATE t SET a = 2 WHERE id = 100")
 
         assert [each.rows for each in site.transactions(since)] == [50, 1]
+        span = run.Span(since, datetime.now(UTC), ("t",), ("a",), database="app")
+        assert site.undo(span, apply=False).reverted == 51
         assert site.undo(xid).reverted == 50
         assert site.sql("SELECT count(*), sum(a) FROM t") == [(100, 2)]
 
@@ -76,7 +78,13 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
         late = site.commit("DELETE FROM t WHERE id = 100")
         next(site.store.rglob(f"{lost}.*")).unlink()
 
-        for call in (lambda: site.undo(late), lambda: site.undo(late - 1), lambda: site.transactions(since)):
+        span = run.Span(since, datetime.now(UTC), ("t",), database="app")
+        for call in (
+            lambda: site.undo(span),
+            lambda: site.undo(late),
+            lambda: site.undo(late - 1),
+            lambda: site.transactions(since),
+        ):
             with pytest.raises(Refused, match=lost) as refusal:
                 call()
             assert refusal.value.reason == "WalMissing"
@@ -84,7 +92,7 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
             site.undo(early)
         assert refusal.value.reason == "TargetTooEarly"
         with pytest.raises(Refused, match="another cluster"):
-            in_loop(run.list_transactions(shared_site.postgres.server(), site.source, since))
+            in_loop(run.list_transactions(shared_site.postgres.server(), site.source, run.ListRequest(since)))
         assert site.undo(edited).outcome == "Conflicts"  # The gap hides whether another row has taken the key.
         result = site.undo(xid - (3 << 32))
         assert (result.transaction, result.reverted) == (xid, 20)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.undo import ranking
+from matriarch.undo.listing import commits
 from tests.postgres.pgbox import POSTGRES_VERSION
 from tests.postgres.undo.archived_site import XID
 
@@ -90,7 +90,7 @@ def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
 
 
 def test_a_long_prepared_transaction_with_subtransactions_among_others(site, monkeypatch):
-    monkeypatch.setattr(ranking, "OPEN_IN_MEMORY", 10)
+    monkeypatch.setattr(commits, "OPEN_IN_MEMORY", 10)
     site.create(NUMBERS)
     with site.client() as mistake, site.client() as other:
         mistake("""BEGIN; DO $$BEGIN FOR n IN 1..200 LOOP BEGIN

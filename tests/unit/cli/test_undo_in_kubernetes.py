@@ -7,6 +7,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from matriarch.api.restore import RestoreSpec
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
 from matriarch.kube.errors import Forbidden
@@ -37,3 +38,17 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
     undo = kubernetes.made[0]["spec"]["undo"]
     assert (done.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
     assert json.loads(done.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
+
+    span = "--since 2026-03-01T02:00:00.000001Z --until 2026-03-01T03:00:00Z --table a --column b --delete-inserted"
+    CliRunner().invoke(app, ["undo", "orders", *span.split(), "--all", "--apply"])
+    assert RestoreSpec.model_validate(kubernetes.made[1]["spec"]).undo.model_dump(
+        exclude_none=True, exclude={"limit", "report_token_sha256"}, by_alias=True
+    ) == {
+        "since": "2026-03-01T02:00:00.000001+00:00",
+        "until": "2026-03-01T03:00:00+00:00",
+        "tables": ["a"],
+        "all": True,
+        "columns": ["b"],
+        "deleteInserted": True,
+        "confirm": "orders",
+    }

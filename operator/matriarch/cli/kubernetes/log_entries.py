@@ -81,7 +81,7 @@ def format_entry(entry: Entry) -> str:
     return "\n    ".join(printable(line.expandtabs(4)) for part in parts for line in part.rstrip().split("\n"))
 
 
-def parse_since(text: str, now: datetime) -> datetime:
+def parse_since(text: str, now: datetime, flag: str = "--since") -> datetime:
     """Parse a duration such as `1h30m`, or a time with its zone."""
     try:
         if (seconds := parse_duration(text)) is not None:
@@ -91,7 +91,7 @@ def parse_since(text: str, now: datetime) -> datetime:
     except (ValueError, OverflowError):
         pass
     raise Refused(
-        f"--since must be a duration such as 10m, 2h or 1d, or a time with a zone such as '2026-03-01 14:05 UTC', "
+        f"{flag} must be a duration such as 10m, 2h or 1d, or a time with a zone such as '2026-03-01 14:05 UTC', "
         f"not {printable(text)}.",
         reason="Usage",
     )

@@ -10,10 +10,10 @@ import secrets
 from datetime import UTC, datetime
 
 from matriarch.cli import terminal
-from matriarch.cli.backup_options import UndoOptions
 from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.undo_output import show_transactions, show_undo
+from matriarch.cli.undo_options import UndoOptions
+from matriarch.cli.undo_output import show_report
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
@@ -27,21 +27,27 @@ from matriarch.resources.members import PARENT_LABEL, members
 MAX_REPORT_BYTES = 128 << 20
 
 
-def undo(name: str, since: datetime, options: UndoOptions) -> None:
+def undo(name: str, since: datetime, until: datetime | None, options: UndoOptions) -> None:
     token = secrets.token_hex(32).encode()
     request: Object = {
         "limit": options.limit,
         "reportTokenSha256": hashlib.sha256(token).hexdigest(),
         **({"since": since.isoformat()} if options.transaction is None else {"transaction": str(options.transaction)}),
-        **({"confirm": name} if options.apply else {}),
-        **({"skipConflicts": True} if options.skip_conflicts else {}),
-        **({"skipTables": options.skip_table} if options.skip_table else {}),
+        "until": until and until.isoformat(),
+        "database": options.database,
+        "tables": options.table,
+        "all": options.whole_span,
+        "columns": options.column,
+        "deleteInserted": options.delete_inserted,
+        "confirm": options.apply and name,
+        "skipConflicts": options.skip_conflicts,
+        "skipTables": options.skip_table,
     }
     restore: Object = {
         "apiVersion": kubernetes.API,
         "kind": "Restore",
         "metadata": {"name": f"{name}-undo-{datetime.now(UTC):%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {"target": {"cluster": name}, "undo": request},
+        "spec": {"target": {"cluster": name}, "undo": {key: value for key, value in request.items() if value}},
     }
 
     async def work(kube: PodClient, here: str) -> tuple[Object, UndoReport | None]:
@@ -58,10 +64,8 @@ def undo(name: str, since: datetime, options: UndoOptions) -> None:
             await asyncio.gather(fetch, return_exceptions=True)
 
     finished, report = kubernetes.call(work, options.namespace, interrupted=kubernetes.cancel_hint(restore))
-    if report is not None and report.result is not None:
-        show_undo(report.result, report.samples, as_json=options.as_json)
-    elif report is not None and report.listing is not None:
-        show_transactions(report.listing, as_json=options.as_json)
+    if report is not None:
+        show_report(report, options)
     elif kubernetes.is_true(finished, "Failed"):
         failure = kubernetes.condition(finished, "Failed")
         terminal.fail(Refused(failure["message"], reason=failure["reason"]))

@@ -4,53 +4,52 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
-from collections.abc import Awaitable, Callable
 from datetime import datetime
 from pathlib import Path
-from typing import TypeVar
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
-from matriarch.cli.backup_options import UndoOptions
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.undo_output import show_transactions, show_undo
+from matriarch.cli.undo_options import UndoOptions
+from matriarch.cli.undo_output import show_report
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.jobs.live_spec import UndoReport, UndoTask
 from matriarch.sql.server import Server
 from matriarch.undo import run as engine
-
-T = TypeVar("T")
 
 _REPEATABLE = "an undo is applied completely or not at all, and it is safe to run the command again"
 
 
-def undo(url: str, since: datetime, options: UndoOptions) -> None:
-    if options.transaction is None:
-        listing = _run(
-            url, options, lambda server, source: engine.list_transactions(server, source, since, options.limit)
-        )
-        show_transactions(listing, options.as_json)
-        return
-    skip_tables = tuple(options.skip_table or ())
-    request = engine.UndoRequest(options.transaction, options.apply, options.skip_conflicts, skip_tables, options.limit)
-    result, samples = _run(url, options, lambda server, source: engine.undo(server, source, request))
-    show_undo(result, samples, options.as_json)
-
-
-def _run(url: str, options: UndoOptions, call: Callable[[Server, RecoverySource], Awaitable[T]]) -> T:
+def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions) -> None:
     server, access = Server.from_url(url), StoreAccess(options)
     folder = (options.folder or Path(tempfile.gettempdir())).absolute()
+    task = UndoTask(
+        folder=str(folder),
+        since=since.isoformat(),
+        until=until.isoformat() if until else None,
+        limit=options.limit,
+        database=options.database,
+        tables=tuple(options.table or ()),
+        transaction=options.transaction,
+        whole_span=options.whole_span,
+        columns=tuple(options.column or ()),
+        delete_inserted=options.delete_inserted,
+        apply=options.apply,
+        skip_conflicts=options.skip_conflicts,
+        skip_tables=tuple(options.skip_table or ()),
+    )
 
-    async def work() -> T:
+    async def work() -> UndoReport:
         keys, spec = access.keys, await asyncio.to_thread(lambda: access.cluster_spec)
         source = RecoverySource(spec, keys, folder, tracker=access.tracker, stop=access.stop)
         try:
             async with asyncio.timeout(options.timeout):
                 asyncio.get_running_loop().call_later(options.timeout, access.stop.set)  # Threads check only the flag.
-                return await call(server, source)
+                return await engine.run_task(server, source, task, samples=options.limit)
         except TimeoutError:
             raise Unavailable(
                 f"The --timeout of {options.timeout:g} s passed in step {access.tracker.current}; {_REPEATABLE}.",
                 reason=Reason.TIMED_OUT,
             ) from None
 
-    return access.run(work(), interrupted=_REPEATABLE)
+    show_report(access.run(work(), interrupted=_REPEATABLE), options)

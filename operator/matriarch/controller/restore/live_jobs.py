@@ -1,4 +1,4 @@
-"""Create the Job that restores tables or undoes a transaction.
+"""Create the Job that restores tables or undoes a mistake.
 
 For PostgreSQL it is a drill's Job, with a volume for a temporary server, that can also connect to the primary.
 """
@@ -36,7 +36,7 @@ async def create(jobs: RestoreJobs) -> None:
     spec, options = restore.spec, restore.spec.tables or restore.spec.undo
     assert options is not None
     assert context.cluster is not None
-    task = _undo_task(restore, spec.undo) if spec.undo else await _tables_task(env, restore, context, source)
+    task = _undo_task(restore, spec.undo, context) if spec.undo else await _tables_task(env, restore, context, source)
     template = jobs.template(task, ServerSpec(hosts=(jobs.primary,), user="postgres"))
     if context.is_sqlite:
         await create_job(env, template)
@@ -53,7 +53,7 @@ async def create(jobs: RestoreJobs) -> None:
     limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), volume_bytes) + WAL
     volume = DrillVolume(
         size=(storage.size if storage else None) or str(limit),
-        needed=0 if spec.undo and spec.undo.transaction is None else size,
+        needed=0 if spec.undo and spec.undo.transaction is None and not spec.undo.all else size,
         storage_class=storage.storage_class_name if storage else None,
     )
     await create_job(env, template, partial(_with_temporary_server, volume=volume))
@@ -95,12 +95,20 @@ async def _tables_task(env: Env, restore: Restore, context: BackupContext, sourc
     )
 
 
-def _undo_task(restore: Restore, undo: Undo) -> UndoTask:
+def _undo_task(restore: Restore, undo: Undo, context: BackupContext) -> UndoTask:
+    assert context.defaults is not None
+    if undo.all and (undo.skip_tables or not (undo.since and undo.until and undo.tables)):
+        raise Refused("undo.all needs since, until and tables, and takes no skipTables.", reason="BadSpec")
+    if (undo.columns or undo.delete_inserted) and not undo.all:
+        raise Refused("undo.columns and undo.deleteInserted need undo.all.", reason="BadSpec")
+    if undo.transaction and (undo.until or undo.tables or undo.database):
+        raise Refused("undo.transaction takes no all, until, tables or database.", reason="BadSpec")
     created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")
     try:
         since = datetime.fromisoformat(undo.since) if undo.since else created - LISTED_BY_DEFAULT
+        until = datetime.fromisoformat(undo.until).isoformat() if undo.until else None
     except ValueError as error:
-        raise Refused(f"undo.since is not a valid time: {error}.", reason="BadSpec") from None
+        raise Refused(f"undo.since or undo.until is not a valid time: {error}.", reason="BadSpec") from None
     task = UndoTask(
         folder=FOLDER,
         since=since.isoformat(),
@@ -109,5 +117,11 @@ def _undo_task(restore: Restore, undo: Undo) -> UndoTask:
         skip_conflicts=bool(undo.skip_conflicts),
         skip_tables=tuple(undo.skip_tables or ()),
         report_token_sha256=undo.report_token_sha256,
+        until=until,
+        database=undo.database or (context.defaults.database if undo.all else None),
+        tables=tuple(undo.tables or ()),
+        whole_span=bool(undo.all),
+        columns=tuple(undo.columns or ()),
+        delete_inserted=bool(undo.delete_inserted),
     )
     return task if undo.limit is None else replace(task, limit=undo.limit)

@@ -35,15 +35,21 @@ def copy_comment(restore_id: str) -> str:
     return f"{COPY_MARK} ({restore_id})"
 
 
-def resolve_tables(typed: Iterable[str], tables: Collection[TableName]) -> list[TableName]:
+def resolve_tables(
+    typed: Iterable[str],
+    tables: Collection[TableName],
+    *,
+    place: str = "The restored data",
+    advice: str = "If it had been dropped by then, choose an earlier backup or time.",
+) -> list[TableName]:
     """Return the table for each name, without duplicates. Raises Refused (TableNotFound, BadSpec).
 
     A shell removes the quotes of `"User"`, so names are not folded as in SQL. Case is ignored only if nothing matches.
     """
-    return list(dict.fromkeys(_resolve(text, tables) for text in typed))
+    return list(dict.fromkeys(_resolve(text, tables, place, advice) for text in typed))
 
 
-def _resolve(text: str, tables: Collection[TableName]) -> TableName:
+def _resolve(text: str, tables: Collection[TableName], place: str, advice: str) -> TableName:
     found = [table for table in tables if text in table.spellings()]
     found = found or [table for table in tables if text.lower() in map(str.lower, table.spellings())]
     if len(found) == 1:
@@ -55,11 +61,7 @@ def _resolve(text: str, tables: Collection[TableName]) -> TableName:
     close = difflib.get_close_matches(name, {table.name.lower() for table in tables})
     similar = [table.sql for table in sorted(tables) if table.name.lower() in close][:5]
     hint = f" Similar names: {', '.join(similar)}." if similar else ""
-    raise Refused(
-        f"The restored data has no table {text}.{hint} If it had been dropped by then, choose an earlier backup or "
-        "time.",
-        reason=Reason.TABLE_NOT_FOUND,
-    )
+    raise Refused(f"{place} has no table {text}.{hint} {advice}", reason=Reason.TABLE_NOT_FOUND)
 
 
 def copy_names(tables: Sequence[TableName]) -> list[str]:

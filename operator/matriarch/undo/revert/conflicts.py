@@ -101,7 +101,7 @@ def _losing(table: LiveTable, relation: Relation, columns: list[str]) -> str:
 
 
 def _failed_checks(table: LiveTable, leaf: Relation, checks: list[tuple[str, str]]) -> str:
-    cases = " ".join(f"WHEN NOT ({condition}) THEN {literal(name)}" for name, condition in checks)
+    cases = " ".join(f"WHEN NOT ({condition}) THEN {literal(name)}" for name, condition in checks or [("", "true")])
     return f"""
         SELECT id, NULL, 'CheckFails', failed FROM (
             SELECT p.id, (SELECT CASE {cases} END FROM (SELECT (p.target).*) {leaf.alias}) AS failed

@@ -45,7 +45,7 @@ def _correction(table: LiveTable, leaf: LiveLeaf) -> str:
                   AND coalesce(pg_xact_status(w.xid), 'committed') = 'committed' ORDER BY w.n LIMIT 1) later)
         UPDATE {table.plan} p SET action = NULL, live_rel = NULL, at = NULL, live = NULL, reverts = NULL,
             edited = CASE WHEN p.at IS NOT NULL
-                THEN coalesce(nullif(reverts || edited, '{{}}'), {table.positions(leaf.key.expressions)}) END
+                THEN coalesce(nullif(reverts || edited, '{{}}'), {table.positions(leaf.key_columns)}) END
         FROM (SELECT DISTINCT ON (id) * FROM versions ORDER BY id, n DESC) last
         LEFT JOIN pg_temp.undo_reversals reversal ON reversal.xid = last.xid
         WHERE last.id = p.id AND CASE last.kind WHEN 'update' THEN {has_another_key}

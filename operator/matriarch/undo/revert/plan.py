@@ -18,18 +18,24 @@ from dataclasses import dataclass, replace
 from matriarch.sql.keys import compare_all
 from matriarch.sql.server import Session
 from matriarch.undo import catalog
-from matriarch.undo.catalog import Column, Relation, UniqueIndex, cannot_undo
+from matriarch.undo.catalog import Column, InitialValue, Relation, UniqueIndex, cannot_undo
 from matriarch.undo.difference import TableDifference
 from matriarch.undo.revert.access import run_as_owner
+from matriarch.undo.revert.shape import RowShape, with_generated
 
 
 @dataclass(frozen=True, slots=True)
 class LiveLeaf:
     relation: Relation
-    key: UniqueIndex
+    key: UniqueIndex | None
     indexes: list[UniqueIndex]
     file_number: int  # at the commit
     is_rewritten: bool  # since then
+    initial: dict[str, InitialValue]
+
+    @property
+    def key_columns(self) -> list[str]:
+        return self.key.expressions if self.key else []
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +43,7 @@ class LiveTable:
     root: Relation
     columns: list[Column]
     leaves: list[LiveLeaf]
+    shape: RowShape | None  # None if the difference has whole rows of the live table
     plan_view: str = ""  # see `share_plan`
 
     @property
@@ -75,7 +82,7 @@ async def load_difference(session: Session, table: TableDifference) -> None:
 
 
 async def open_table(session: Session, table: TableDifference, lock_mode: str) -> LiveTable:
-    """Lock the table against schema changes. Raises Refused (CannotUndo) if it has had one since the transaction."""
+    """Lock the table against schema changes. Raises Refused (CannotUndo) after any but a new column."""
     leaves = []
     for leaf in table.leaves:
         relation = await catalog.read_relation(session, leaf.relation.oid, leaf.relation.name)
@@ -84,26 +91,28 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
             raise cannot_undo(f"{relation.name} has been attached, detached or replaced since the transaction.")
         indexes = await catalog.read_unique_indexes(session, relation.oid)
         key = next((each for each in indexes if each.identifies_rows and set(each.expressions) == set(leaf.key)), None)
-        if key is None:
+        if key is None and leaf.key:
             raise cannot_undo(f"The key of {relation.name} has changed since the transaction.")
         file_number = await session.fetchval("SELECT pg_relation_filenode($1::oid)", relation.oid)
-        leaves.append(LiveLeaf(relation, key, indexes, leaf.file_number, file_number != leaf.file_number))
+        initial = await catalog.read_initial_values(session, relation)
+        leaves.append(LiveLeaf(relation, key, indexes, leaf.file_number, file_number != leaf.file_number, initial))
     root, columns = (
         await catalog.read_relation(session, table.root.oid),
         await catalog.read_columns(session, table.root.oid),
     )
     if changed := _changed_columns(table.columns, columns, is_rewritten=any(leaf.is_rewritten for leaf in leaves)):
         raise cannot_undo(f"The schema of {root.name} has changed since the transaction. Check {', '.join(changed)}.")
-    return LiveTable(root, columns, leaves)
+    shape, names = None, [column.name for column in table.columns]
+    if table.span:
+        shape = RowShape(root, columns, {"old": table.span.old, "new": table.span.new}, table.span.reverted)
+    elif len(columns) > len(names):
+        shape = RowShape(root, columns, {"old": names, "new": names}, names)
+    return LiveTable(root, columns, leaves, shape)
 
 
 def _changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool) -> list[str]:
-    """Include columns whose type has kept its name while the old values have changed their meaning."""
-    return sorted({column.name for column in set(then) ^ set(now)}) or [
-        old.name
-        for old, new in zip(then, now, strict=True)
-        if not set(old.type_members) <= set(new.type_members)
-        or (is_rewritten and old.version not in (None, new.version))
+    return sorted(column.name for column in set(then) - set(now)) or [
+        old.name for old, new in zip(then, now, strict=False) if new.is_converted_from(old, is_rewritten=is_rewritten)
     ]
 
 
@@ -116,9 +125,11 @@ async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
     """)
     if len(table.leaves) > 1:
         await session.execute(f"CREATE INDEX ON {table.plan} (old_rel); CREATE INDEX ON {table.plan} (live_rel)")
+    if table.shape:
+        await session.execute(table.shape.create_types())
     locking = "FOR NO KEY UPDATE" if lock else ""
     for leaf in table.leaves:
-        for statement in (_updated_rows, _inserted_rows, _deleted_rows):
+        for statement in (_updated_rows, _inserted_rows, _deleted_rows) if leaf.key else (_rows_without_key,):
             await run_as_owner(session, leaf.relation, f"INSERT INTO {table.plan} {statement(table, leaf, locking)}")
     await session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {table.plan} (id, at, action, old_rel)")
 
@@ -140,17 +151,37 @@ async def share_plan(session: Session, table: LiveTable, columns: list[str], rea
     return replace(table, plan_view=view)
 
 
-def _with_live_rows(table: LiveTable, leaf: LiveLeaf, condition: str, version: str, locking: str) -> str:
-    """Return a FROM list with the changes `c`, and the live rows `l` that have the key of their `version`."""
-    row, key = table.root.name, leaf.key.expressions
+def _changes(table: LiveTable, leaf: LiveLeaf, kind: str) -> str:
+    """Return a FROM item `r` with the leaf's updated, inserted or deleted rows."""
+    old, new = (table.shape.type_of(version) if table.shape else table.root.name for version in ("old", "new"))
+    condition = {
+        "updated": "old_rel IS NOT NULL AND new_rel",
+        "inserted": "old_rel IS NULL AND new_rel",
+        "deleted": "new_rel IS NULL AND old_rel",
+    }[kind]
+    return f"""(SELECT id, old_rel, new_rel, new_at, old::{old}, new::{new} FROM pg_temp.undo_rows_{table.root.oid}
+                WHERE {condition} = {leaf.relation.oid}::oid OFFSET 0) r"""
+
+
+def _with_live_rows(table: LiveTable, leaf: LiveLeaf, kind: str, locking: str) -> str:
+    """Return a FROM list with the changes `c`, and the live rows `l` that have their key."""
+    assert leaf.key is not None
+    key, version, old, new = leaf.key.expressions, "(r.old)" if kind == "deleted" else "(r.new)", "r.old", "r.new"
+    if table.shape and kind == "updated":
+        old, new = table.shape.updated(leaf.initial)
+    elif table.shape and kind == "inserted":
+        new = table.shape.inserted(leaf.initial)
+    elif table.shape:
+        old = table.shape.deleted(leaf.initial)
     return f"""
-        (SELECT id, old_rel, new_rel, new_at, old::{row}, new::{row} FROM pg_temp.undo_rows_{table.root.oid}
-         WHERE {version}_rel = {leaf.relation.oid}::oid AND {condition} OFFSET 0) c
+        {_changes(table, leaf, kind)}
         LEFT JOIN LATERAL (
-            SELECT t.tableoid AS rel, t.ctid AS at, ROW({", ".join(fields("t", table.names))})::{row} AS live
+            SELECT t.tableoid AS rel, t.ctid AS at, t.xmin AS writer,
+                   ROW({", ".join(fields("t", table.names))})::{table.root.name} AS live
             FROM {leaf.relation.scan} t
-            WHERE {compare_all(leaf.key.comparisons, fields("t", key), fields(f"(c.{version})", key))}
-            OFFSET 0 {locking}) l ON true"""
+            WHERE {compare_all(leaf.key.comparisons, fields("t", key), fields(version, key))}
+            OFFSET 0 {locking}) l ON true
+        CROSS JOIN LATERAL (SELECT r.id, r.old_rel, r.new_rel, r.new_at, {old} AS old, {new} AS new OFFSET 0) c"""
 
 
 def _same(column: Column, left: str, right: str) -> str:
@@ -168,15 +199,14 @@ def _updated_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
         f"CASE WHEN s.can_revert[{position}] THEN (s.old).{name} ELSE (s.live).{name} END AS {name}"
         for position, name in enumerate(table.names, 1)
     )
-    target = ", ".join(f"({c.generated})::{c.type}" if c.generated else c.name for c in table.columns)
     return f"""
         SELECT id, old_rel, new_rel, rel, at, CASE WHEN true = ANY (can_revert) THEN 'update' END,
                array_positions(can_revert, true), array_positions(can_revert, false),
                CASE WHEN at IS NULL THEN NULL WHEN record_image_eq(live, new) THEN old
-                    ELSE (SELECT ROW({target})::{table.root.name} FROM (SELECT {merged}) merged) END,
+                    ELSE {with_generated(table.root, table.columns, merged)} END,
                live, old, new, new_at
         FROM (SELECT c.*, l.*, ARRAY[{can_revert}] AS can_revert
-              FROM {_with_live_rows(table, leaf, "old_rel IS NOT NULL", "new", locking)} OFFSET 0) s"""
+              FROM {_with_live_rows(table, leaf, "updated", locking)} OFFSET 0) s"""
 
 
 def _inserted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
@@ -186,15 +216,32 @@ def _inserted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
         SELECT id, old_rel, new_rel, rel, at, CASE WHEN cardinality(edited) = 0 THEN 'delete' END,
                NULL, edited, NULL, live, NULL, new, new_at
         FROM (SELECT c.*, l.*, CASE WHEN l.at IS NOT NULL THEN array_positions(ARRAY[{same}], false)
-                                    ELSE {table.positions(leaf.key.expressions)} END AS edited
-              FROM {_with_live_rows(table, leaf, "old_rel IS NULL", "new", locking)} OFFSET 0) s"""
+                                    ELSE {table.positions(leaf.key_columns)} END AS edited
+              FROM {_with_live_rows(table, leaf, "inserted", locking)} OFFSET 0) s"""
 
 
 def _deleted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
     """A row is already back if an identical one exists that is not another of the transaction's rows."""
-    is_back = f"l.at IS NOT NULL AND other.id IS NULL AND {identical(['l.live'], ['c.old'])}"
+    known = table.shape.fields["old"] if table.shape else table.names
+    is_back = (
+        f"l.at IS NOT NULL AND other.id IS NULL AND {identical(fields('(l.live)', known), fields('(c.old)', known))}"
+    )
     return f"""
         SELECT c.id, c.old_rel, NULL, NULL, NULL, CASE WHEN NOT ({is_back}) THEN 'insert' END,
                NULL, NULL, c.old, l.live, c.old, NULL
-        FROM {_with_live_rows(table, leaf, "new_rel IS NULL", "old", locking)}
+        FROM {_with_live_rows(table, leaf, "deleted", locking)}
         LEFT JOIN {table.plan} other ON other.live_rel = {leaf.relation.oid}::oid AND other.at = l.at"""
+
+
+def _rows_without_key(table: LiveTable, leaf: LiveLeaf, _locking: str) -> str:
+    """Each identical live row counts as one deleted row that is already back."""
+    assert table.shape is not None
+    live = ", ".join(fields("t", table.shape.fields["old"]))
+    return f"""
+        SELECT id, old_rel, NULL, NULL, NULL, CASE WHEN nth > coalesce(l.copies, 0) THEN 'insert' END,
+               NULL, NULL, old, NULL, old, NULL
+        FROM (SELECT id, old_rel, r.old::text AS body, row_number() OVER (PARTITION BY r.old::text) AS nth,
+                     {table.shape.deleted(leaf.initial)} AS old
+              FROM {_changes(table, leaf, "deleted")}) c
+        LEFT JOIN (SELECT ROW({live})::text AS body, count(*) AS copies FROM {leaf.relation.scan} t GROUP BY 1) l
+            USING (body)"""

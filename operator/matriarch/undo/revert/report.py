@@ -6,18 +6,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from matriarch.postgres.sql import quote
 from matriarch.reports.undo import ConflictCount, RowSample, TableChanges, UndoResult
-from matriarch.sql.sequences import SequenceUse, read_furthest, read_sequence_uses
 from matriarch.sql.server import Session
+from matriarch.undo.revert.access import run_as_owner
 from matriarch.undo.revert.plan import LiveTable, fields
 
 _SHOWN = 200  # characters of a value
-# By OID, because the sequence's owner could put a view under its name, whose functions would run as a superuser.
-_IS_BEHIND = """
-    SELECT ($2::int8 - coalesce(pg_sequence_last_value(seqrelid)::numeric + seqincrement, seqstart)) * seqincrement >= 0
-    FROM pg_sequence WHERE seqrelid = $1
-"""
 _UPDATE_TRIGGERS = """
     SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
     WHERE tgrelid = ANY ($1) AND tgenabled IN ('O', 'A') AND tgtype & 19 = 19  -- BEFORE UPDATE FOR EACH ROW
@@ -45,13 +39,7 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
 
 
 async def _warnings(session: Session, table: LiveTable) -> list[str]:
-    name = table.root.name
-    warnings = [
-        f"The sequence {use.sequence.printed_name} is behind the old values of {name}.{use.column}. Advance it with "
-        "setval."
-        for use in (await read_sequence_uses(session, [table.root.oid]))[table.root.oid]
-        if use.is_integer and await _is_behind(session, table, use)
-    ]
+    name, warnings = table.root.name, []
     if any(leaf.is_rewritten for leaf in table.leaves):
         warnings.append(
             f"{name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, and "
@@ -67,10 +55,17 @@ async def _warnings(session: Session, table: LiveTable) -> list[str]:
     return warnings
 
 
-async def _is_behind(session: Session, table: LiveTable, use: SequenceUse) -> bool:
-    inserted = f"(SELECT (target).{quote(use.column)} AS id FROM {table.plan} WHERE action = 'insert') inserted"
-    used = await read_furthest(session, use.sequence, "id", inserted)
-    return bool(await session.fetchval(_IS_BEHIND, use.sequence.oid, used))
+async def warn_of_new_rows(session: Session, table: LiveTable) -> list[str]:
+    """The application may have reacted to an empty table, for example with a second account for a user."""
+    query = f"SELECT count(*) FROM {table.plan} WHERE action = 'delete' OR action IS NULL AND new_rel IS NULL"
+    planned, rows = await session.fetchval(query), 0
+    for leaf in table.leaves:
+        rows += await run_as_owner(session, leaf.relation, f"SELECT FROM {leaf.relation.scan} LIMIT {planned + 1}")
+    warning = (
+        f"{table.root.name} has new rows since it was emptied. They stay, and may duplicate old rows under other keys. "
+        "Check them, or use point-in-time recovery instead."
+    )
+    return [warning] if rows > planned else []
 
 
 async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int) -> tuple[RowSample, ...]:
@@ -98,7 +93,7 @@ async def _samples(session: Session, table: LiveTable, condition: str, limit: in
     for old, new, live, changed, kind, subject in rows:
         shown = sorted(position - 1 for position in changed) if old and new else range(len(names))
         before, after, now = ({names[n]: row[n] for n in shown} if row else None for row in (old, new, live))
-        key = {name: (old or new)[names.index(name)] for name in table.leaves[0].key.expressions}
+        key = {name: (old or new)[names.index(name)] for name in table.leaves[0].key_columns}
         sample = RowSample(table=table.root.name, key=key, before=before, after=after, now=now)
         samples.append(replace(sample, conflict=kind, subject=subject) if kind else sample)
     return samples

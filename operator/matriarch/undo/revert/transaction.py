@@ -23,14 +23,25 @@ from matriarch.undo.revert import identity, report
 from matriarch.undo.revert.access import CatalogOverrides, run_as_owner
 from matriarch.undo.revert.conflicts import find_conflicts
 from matriarch.undo.revert.plan import LiveTable, fields, fill_plan, load_difference, open_table
+from matriarch.undo.revert.sequences import settle_sequences
 
 LOCK_TIMEOUT = "5s"
 _UNDO_LOCK = 0x6D61_7472_756E_646F  # The advisory lock that lets one undo at a time write to a database.
 
 
 @dataclass(frozen=True, slots=True)
+class Span:
+    since: datetime
+    until: datetime
+    tables: tuple[str, ...]
+    columns: tuple[str, ...] = ()
+    delete_inserted: bool = False
+    database: str | None = None  # by default the URL's
+
+
+@dataclass(frozen=True, slots=True)
 class UndoRequest:
-    transaction: int
+    mistake: int | Span  # a transaction's ID, or a span of time
     apply: bool = False
     skip_conflicts: bool = False
     skip_tables: tuple[str, ...] = ()
@@ -39,18 +50,22 @@ class UndoRequest:
 
 async def revert(
     session: Session,
+    name: str,
     difference: Sequence[TableDifference],
     request: UndoRequest,
     result: UndoResult,
     tracker: ProgressTracker,
     load_later_writes: Callable[[], Awaitable[str]],
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
-    """Add the counts and the outcome to `result`. The caller must commit if that is `Applied`, and only then."""
-    xid, lock = result.transaction, request.apply
+    """Add the counts and the outcome to `result`. The caller must commit if that is `Applied`, and only then.
+
+    `name` identifies the undo in its marker, its restore point and the audit trail.
+    """
+    is_span, lock = isinstance(request.mistake, Span), request.apply
     tracker.step("Comparing", tables_total=len(difference))
     if request.apply:
         await session.execute("SELECT pg_advisory_lock($1)", _UNDO_LOCK)
-    if await is_undone(session, xid):
+    if await is_undone(session, name):
         return replace(result, outcome="AlreadyUndone"), ()
     for changed in difference:
         await load_difference(session, changed)
@@ -76,34 +91,48 @@ async def revert(
             break
         await session.execute("ROLLBACK")
         exclusive.update(replaced)
+    warnings, writes = [], request.apply and not is_stopped
     if missing_wal:
-        warning = f"The archive lacks {missing_wal}, so a later edit of any column makes a row a conflict."
-        result = replace(result, warnings=(*result.warnings, warning))
+        warnings.append(f"The archive lacks {missing_wal}, so a later edit of any column makes a row a conflict.")
     if replaced:
-        warning = f"Writes to {', '.join(replaced.values())} wait during the undo, which deletes and reinserts rows."
-        result = replace(result, warnings=(*result.warnings, warning))
-    for table in tables:
+        warnings.append(
+            f"Writes to {', '.join(replaced.values())} wait during the undo, which deletes and reinserts rows."
+        )
+    for table, changed in zip(tables, difference, strict=True):
         result = await report.add_counts(session, table, result)
+        warnings += await settle_sequences(session, table, is_span=is_span, apply=writes)
+        if changed.span and changed.span.was_emptied:
+            warnings += await report.warn_of_new_rows(session, table)
+    result = replace(result, warnings=(*result.warnings, *warnings))
     samples = await report.read_samples(session, tables, request.samples)
-    if not request.apply or is_stopped:
+    if not writes:
         return replace(result, outcome="Conflicts" if request.apply else "Previewed"), samples
 
     tracker.step("Reverting", tables_total=len(tables))
-    point = f"before-undo-{xid}-{datetime.now(UTC):%Y%m%d%H%M%S}"
+    point = f"before-undo-{name}-{datetime.now(UTC):%Y%m%d%H%M%S}"
     await session.execute("SELECT pg_create_restore_point($1)", point)
-    await overrides.suspend_triggers(_leaves(tables), f"matriarch undo {xid}")
+    await overrides.suspend_triggers(_leaves(tables), f"matriarch undo {name}")
     for table in tables:
         await session.execute(f"DELETE FROM {table.plan} WHERE id IN (SELECT id FROM undo_conflicts WHERE skips_row)")
     await session.execute(
         "SET LOCAL enable_nestloop = on; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off"
     )
-    for table in tables:
+    for table in _parents_first(tables, keys):
         await _write(session, table)
         tracker.tables_done += 1
     await overrides.restore()
-    if result.reverted or not (result.conflicts or request.skip_tables):  # An undo that skipped all can be repeated.
-        await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(xid))
+    if result.reverted or not (result.conflicts or request.skip_tables or is_span):  # Otherwise it can be repeated.
+        await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(name))
     return replace(result, outcome="Applied", restore_point=point), samples
+
+
+def _parents_first(tables: Sequence[LiveTable], keys: Sequence[ForeignKey]) -> list[LiveTable]:
+    """Order the writes for logical subscribers. A cycle can start anywhere, because foreign keys are suspended."""
+    pending, ordered = {table.root.oid: table for table in tables}, []
+    while pending:
+        waiting = {key.child.root for key in keys if key.child.root != key.parent.root and key.parent.root in pending}
+        ordered.append(pending.pop(min(pending, key=waiting.__contains__)))
+    return ordered
 
 
 def _leaves(tables: Sequence[LiveTable]) -> list[int]:

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.common.reasons import Reason
-from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import TablesTask
@@ -15,7 +12,8 @@ from matriarch.sql.server import Server
 
 
 async def run_tables(job: Job, task: TablesTask) -> Result:
-    done = await restore_tables(live_server(job), task.database, recovery_source(job, task), task)
+    source = RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
+    done = await restore_tables(live_server(job), task.database, source, task)
     warnings = tuple(job.tracker.warnings)
     return Result(ok=True, task="tables", reason=Reason.COMPLETED, message=done.summary, warnings=warnings)
 
@@ -24,15 +22,3 @@ def live_server(job: Job) -> Server:
     """Return the write Service. It is not pinned, so a later connection follows a failover."""
     assert job.spec.server is not None
     return Server.from_spec(job.spec.server, job.spec.server.hosts[0])
-
-
-def recovery_source(job: Job, task: TablesTask | UndoTask) -> RecoverySource:
-    return RecoverySource(
-        store=job.spec.required_store,
-        keys=job.keys,
-        folder=Path(task.folder),
-        allow_unencrypted=task.allow_unencrypted,
-        max_rate=job.spec.max_rate,
-        tracker=job.tracker,
-        stop=job.stop,
-    )

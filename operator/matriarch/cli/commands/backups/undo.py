@@ -7,37 +7,37 @@ from datetime import UTC, datetime
 import typer
 
 from matriarch.cli import modes
-from matriarch.cli.backup_options import UndoOptions
 from matriarch.cli.terminal import usage
+from matriarch.cli.undo_options import UndoOptions
 
 _WITH_NAME = modes.rejected(
     "does not apply with NAME. In Kubernetes, a Job uses the cluster's own settings.",
     *("url", "store", "endpoint", "key_file", "folder"),
 )
-_WITHOUT_TRANSACTION = modes.rejected(
-    "requires --transaction. List the transactions without it first.", "apply", "skip_conflicts", "skip_table"
-)
+_SPAN_ONLY = modes.rejected("requires --all.", "column", "delete_inserted")
+_TRANSACTION_ONLY = modes.rejected("requires --transaction.", "skip_table")
+_NOT_FOR_LIST = modes.rejected("requires --transaction or --all. List the commits first.", "apply", "skip_conflicts")
+_NOT_FOR_TRANSACTION = {
+    "whole_span": "Give either --transaction or --all.",
+    **modes.rejected("does not apply to --transaction, which undoes a whole commit.", "until", "table", "database"),
+}
 
 
 def undo(context: typer.Context, options: UndoOptions) -> None:
-    """Undo one transaction and keep later writes.
+    """Undo a mistake and keep later writes.
 
-    Lists the transactions that changed the most rows, or previews the undo of one. Nothing changes without --apply.
-    Needs a physical backup and a WAL archive. Exits with 1 if conflicts stop the undo.
+    Lists drops, truncations, the largest commits and runs of similar ones. --transaction previews the undo of one
+    commit, and --all that of a span of time in the named tables. Nothing changes without --apply.
+    Needs a physical backup and the operator's WAL archive. Exits with 1 if conflicts stop the undo.
     """
-    from matriarch.cli.kubernetes.log_entries import parse_since
-
-    start = parse_since(options.since, datetime.now(UTC))
+    start, end = _parse_span(options)
     modes.check_name(options.name, "--url")
-    if options.transaction is None:
-        modes.refuse(context, _WITHOUT_TRANSACTION)
-    elif not 3 <= options.transaction < 1 << 64:
-        usage(f"{options.transaction} is not a transaction ID.")
+    _check_selection(context, options)
     if options.name is not None:
         modes.refuse(context, _WITH_NAME)
         from matriarch.cli.kubernetes import undo as in_kubernetes
 
-        in_kubernetes.undo(options.name, start, options)
+        in_kubernetes.undo(options.name, start, end, options)
         return
     if modes.is_sqlite(options.url):
         usage("Undo needs PostgreSQL with a WAL archive. For SQLite, use `matriarch restore --table`.")
@@ -46,4 +46,31 @@ def undo(context: typer.Context, options: UndoOptions) -> None:
     modes.refuse(context, {"namespace": "--namespace requires NAME."})
     from matriarch.cli.standalone import undo as standalone
 
-    standalone.undo(options.url, start, options)
+    standalone.undo(options.url, start, end, options)
+
+
+def _parse_span(options: UndoOptions) -> tuple[datetime, datetime | None]:
+    from matriarch.cli.kubernetes.log_entries import parse_since
+
+    now = datetime.now(UTC)
+    start = parse_since(options.since, now)
+    if options.until is None:
+        return start, now if options.whole_span else None
+    if (end := parse_since(options.until, now, "--until")) < start:
+        usage(f"--until is before --since, which is {start:%Y-%m-%d %H:%M:%S} UTC.")
+    return start, end
+
+
+def _check_selection(context: typer.Context, options: UndoOptions) -> None:
+    if options.apply and options.dry_run:
+        usage("Give either --apply or --dry-run.")
+    if options.transaction is not None:
+        modes.refuse(context, _NOT_FOR_TRANSACTION | _SPAN_ONLY)
+        if not 3 <= options.transaction < 1 << 64:
+            usage(f"{options.transaction} is not a transaction ID.")
+    elif options.whole_span:
+        modes.refuse(context, _TRANSACTION_ONLY)
+        if not options.table or not modes.given(context, "since"):
+            usage("--all requires --since and --table. The list, without --all, shows the times and the tables.")
+    else:
+        modes.refuse(context, _NOT_FOR_LIST | _SPAN_ONLY | _TRANSACTION_ONLY)

@@ -1,0 +1,186 @@
+"""Read the commits of a period from the WAL. The counts are of WAL records: a row updated twice counts twice."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from itertools import chain
+from pathlib import Path
+
+import apsw
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
+from matriarch.reports.undo import UNKNOWN_TABLE, ListedTransaction, Removal, TableChanges, TransactionList
+from matriarch.repository.names import timestamp
+from matriarch.undo.ddl import OpenDdl, TransactionDdl
+from matriarch.undo.listing.names import FIRST_USER_OID, DatabaseNames, DdlCommit
+from matriarch.undo.listing.ranking import rank
+from matriarch.undo.records import DatabaseUpdate, RelationEvent, RowChange, TransactionEnd, XidHorizon
+from matriarch.undo.wal import MAY_STILL_ARRIVE, ArchivedWal
+
+RowCounts = Counter[tuple[int, int, str]]  # by database OID, file number and kind of change
+
+OPEN_IN_MEMORY = 20_000  # transactions and subtransactions
+
+
+@dataclass(frozen=True, slots=True)
+class ListRequest:
+    since: datetime
+    limit: int = 20
+    until: datetime | None = None
+    tables: tuple[str, ...] = ()
+    database: str | None = None
+
+
+class OpenTransactions:
+    """The counts of transactions that have not ended yet. They spill to a file, because a loop can open millions."""
+
+    def __init__(self, file: Path) -> None:
+        self._counts: dict[int, RowCounts] = {}
+        self._spilled, self._file = 0, apsw.Connection(str(file))
+        self._file.pragma("journal_mode", "off")
+        self._file.execute("BEGIN; CREATE TABLE counts (xid, db, file, kind, n); CREATE INDEX by_xid ON counts (xid)")
+
+    def add(self, change: RowChange) -> None:
+        if change.xid not in self._counts:
+            if len(self._counts) >= OPEN_IN_MEMORY:
+                rows = [(xid, *key, n) for xid, counts in self._counts.items() for key, n in counts.items()]
+                self._file.executemany("INSERT INTO counts VALUES (?, ?, ?, ?, ?)", rows)
+                self._spilled, self._counts = self._spilled + len(rows), {}
+            self._counts[change.xid] = Counter()
+        count = int(change.fields["rows"]) if change.kind == "copy" else 1
+        self._counts[change.xid][*change.relation, change.kind] += count
+
+    def pop(self, xids: Iterable[int]) -> RowCounts:
+        total: RowCounts = Counter()
+        for xid in xids:
+            total.update(self._counts.pop(xid, None))
+            if self._spilled:
+                for _, db, file, kind, n in self._file.execute("DELETE FROM counts WHERE xid = ? RETURNING *", (xid,)):
+                    total[db, file, kind] += n
+                    self._spilled -= 1
+        return total
+
+    def close(self) -> None:
+        path = Path(self._file.filename)
+        self._file.close()
+        path.unlink(missing_ok=True)
+
+
+@dataclass(slots=True)
+class CommitReader:
+    wal: ArchivedWal
+    request: ListRequest
+    folder: Path
+    names: dict[int, DatabaseNames] = field(default_factory=lambda: defaultdict(DatabaseNames))
+    unnamed: list[DdlCommit] = field(default_factory=list)  # They removed something that `names` lacks.
+    _begun_earlier: int | None = None  # the oldest transaction that may have begun before the WAL that was read
+    _is_past_end: bool = False
+
+    def read_list(self, newest: int) -> TransactionList:
+        """`newest` is the live server's last segment. Raises Refused for a gap in the archive."""
+        wal, request, warnings = self.wal, self.request, []
+        start, is_cut = wal.start_before(request.since)
+        oldest, missing = wal.oldest_connected(start // SEGMENT_SIZE), wal.first_missing(start // SEGMENT_SIZE)
+        if is_cut:
+            warnings.append(
+                f"The archive lacks {wal.name(oldest - 1)}: transactions up to that segment are not listed."
+            )
+        found = rank(self._read(start), request.limit)
+        if missing < wal.last and not self._is_past_end:
+            after = next(time for number, time in wal.stored.items() if number > missing)
+            raise Refused(
+                f"The archive lacks {wal.name(missing)}, so the list would be incomplete. {MAY_STILL_ARRIVE} If the "
+                f"gap remains, --since {timestamp(after)} lists only the transactions after it.",
+                reason=Reason.WAL_MISSING,
+            )
+        if missing <= newest and not self._is_past_end:
+            warnings.append(f"{wal.name(missing)} is not archived yet, so the newest transactions are not listed.")
+        if self._begun_earlier is not None:
+            horizon = wal.horizon_before(self._begun_earlier)
+            if (earlier := max(horizon.lsn if horizon else 0, oldest * SEGMENT_SIZE)) < start:
+                found = rank(self._read(earlier), request.limit)
+        known = {text for names in self.names.values() for spellings in names.spellings.values() for text in spellings}
+        warnings += [f"No table is named {name}." for name in request.tables if name.lower() not in known]
+        return replace(found, warnings=tuple(warnings))
+
+    def _read(self, start: int) -> Iterator[ListedTransaction]:
+        wal, request, open_ddl = self.wal, self.request, OpenDdl(logs_truncate=self.wal.live.logs_truncate)
+        type_files = {b"%d" % file for names in self.names.values() for file in names.type_files}
+        complete_from, database_update, self.unnamed = None, None, []
+        with closing(OpenTransactions(self.folder / "open-transactions")) as running:
+            for record in wal.read_until(start, request.until, rows=True):
+                if isinstance(record, RowChange):
+                    running.add(record)
+                    if record.fields["file"] in type_files:
+                        open_ddl.add(record)
+                elif isinstance(record, RelationEvent):
+                    open_ddl.add(record)
+                elif isinstance(record, DatabaseUpdate):
+                    database_update = record.lsn
+                elif isinstance(record, XidHorizon):
+                    complete_from = complete_from or wal.full_xid(record.next_xid)
+                else:
+                    counts, ddl = running.pop(chain((record.xid,), record.subtransactions)), open_ddl.pop(record)
+                    if request.until and record.time > request.until:
+                        self._is_past_end = True
+                    elif record.is_commit and record.time >= request.since:
+                        xid = wal.full_xid(record.xid)
+                        if partial := complete_from is None or xid < complete_from:
+                            self._begun_earlier = min(xid, self._begun_earlier or xid)
+                        lsn = (database_update if record.dropped_databases else None) or record.lsn
+                        yield from self._describe(record, counts, ddl, lsn, partial=partial)
+
+    def _describe(
+        self, end: TransactionEnd, counts: RowCounts, ddl: TransactionDdl | None, lsn: int, *, partial: bool
+    ) -> Iterator[ListedTransaction]:
+        """Yield the commit, unless it changed no table or the request leaves it out."""
+        oid = max(end.dropped_databases or [key[0] for key in counts], default=0)
+        database, names = self.wal.live.databases.get(oid, f"OID {oid}"), self.names[oid]
+        if self.request.database not in (None, database):
+            return
+        tables, removals = _by_table(names, counts), [Removal(kind="dropped", table="") for _ in end.dropped_databases]
+        if ddl and ddl.database == oid:
+            removals += names.removals(commit := DdlCommit(end, ddl))
+            if names.lacks_names(commit):
+                self.unnamed.append(commit)
+        touched = {each.table for each in tables} | {each.table for each in removals}
+        if self.request.tables and touched.isdisjoint(("", UNKNOWN_TABLE)):
+            spellings = {text for name in touched for text in names.spellings.get(name, ())}
+            if spellings.isdisjoint(map(str.lower, self.request.tables)):
+                return
+        if touched or end.drops_files:
+            yield ListedTransaction(
+                id=self.wal.full_xid(end.xid),
+                committed=end.timestamp,
+                until=end.timestamp,
+                lsn=format_lsn(lsn),
+                database=database,
+                rows=sum(table.inserted + table.updated + table.deleted for table in tables),
+                tables=tables,
+                removals=tuple(removals),
+                drops_files=end.drops_files,
+                partial=partial,
+            )
+
+
+def _by_table(names: DatabaseNames, counts: RowCounts) -> tuple[TableChanges, ...]:
+    by_table: dict[str, Counter[str]] = {}
+    for (database, file, kind), count in counts.most_common():
+        name = names.tables.get(file, f"file {file} (dropped or rewritten since)")
+        if name and database and file >= FIRST_USER_OID:
+            by_table.setdefault(name, Counter())[kind] += count
+    return tuple(
+        TableChanges(
+            table=name,
+            inserted=max(0, kinds["insert"] + kinds["copy"] - kinds["move"]),
+            updated=kinds["update"] + kinds["move"],
+            deleted=kinds["delete"],
+        )
+        for name, kinds in by_table.items()
+    )

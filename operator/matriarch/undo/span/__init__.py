@@ -1,0 +1,1 @@
+"""Compare tables before and after a span of time. `revert/` then applies the difference."""

@@ -1,0 +1,247 @@
+"""Compare the exported rows with those after the span, and write the changes that are to be reverted.
+
+The comparison runs in the promoted temporary server, on the text of each value, because its type may be gone.
+Its tables name each column `cN`, after the number of the live column. A row is followed through the span's updates, or
+found by its key after a rewrite. A row that was deleted, truncated or dropped is not the next one with its key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.sql.catalog import Table
+from matriarch.sql.server import Session
+from matriarch.undo.catalog import Column, cannot_undo
+from matriarch.undo.difference import READER, SpanColumns, TableDifference, WrittenLeaf, in_blocks
+from matriarch.undo.footprint import BlockSet
+from matriarch.undo.snapshots import paused_standby, roll_back_prepared
+from matriarch.undo.span.before import ExportedTable, all_blocks, export_tables, require_restored
+from matriarch.undo.span.search import SpanFootprint
+from matriarch.undo.span.tables import NamedTable, TableState, read_state
+from matriarch.undo.wal import ArchivedWal
+
+_WRITES = "CREATE TEMP TABLE writes (n bigint, kind text, file oid, old tid, new tid, new_file oid)"
+_TABLES = """
+    CREATE TEMP TABLE after_values ({new});
+    CREATE TEMP TABLE after (rel oid, file oid, at tid, LIKE after_values);
+    CREATE TEMP TABLE before (rel oid, file oid, at tid, is_emptied boolean, {old})
+"""
+_CHANGES = """
+    ANALYZE before (file, at), after (file, at);
+    CREATE TEMP TABLE changes AS WITH RECURSIVE
+    versions AS (
+        SELECT file, at AS origin, 0::bigint AS n, 'update' AS kind, file AS new_file, at FROM before
+        WHERE (file, at) IN (SELECT file, old FROM writes)
+        UNION ALL
+        SELECT v.file, v.origin, next.* FROM versions v, LATERAL (
+            SELECT n, kind, new_file, new FROM writes w
+            WHERE (w.file, w.old) = (v.new_file, v.at) AND w.n > v.n ORDER BY w.n LIMIT 1) next),
+    last AS (SELECT DISTINCT ON (file, origin) * FROM versions ORDER BY file, origin, n DESC),
+    new AS (SELECT *, {key} AS key, {shared} AS shared, {new} AS body FROM after),
+    old AS (
+        SELECT b.*, CASE WHEN is_emptied OR last.kind = 'delete' THEN twin.key
+                         ELSE coalesce(successor.key, b.key) END AS later_key
+        FROM (SELECT *, {key} AS key, {shared} AS shared, {old} AS body FROM before) b
+        LEFT JOIN last ON (last.file, last.origin) = (b.file, b.at)
+        LEFT JOIN new successor ON (successor.file, successor.at) = (last.new_file, last.at)
+        LEFT JOIN new twin ON (twin.key, twin.shared) = (b.key, b.shared))
+    SELECT coalesce({target_rel}, old.rel) AS old_rel, new.rel AS new_rel, new.at, old.body AS old, new.body AS new,
+           CASE WHEN old.shared <> new.shared THEN array_remove(ARRAY[{changed}]::int[], NULL) END AS changed
+    FROM old FULL JOIN new ON new.key = old.later_key
+    WHERE old.shared IS DISTINCT FROM new.shared OR {refills}
+"""
+_CHANGED_COLUMNS = "SELECT number, count(*) FROM changes, unnest(changed) number GROUP BY 1 ORDER BY 1"
+_SELECTED = """
+    FROM changes WHERE CASE WHEN old IS NULL THEN {deletes} ELSE new IS NULL OR {refills} OR changed && {named} END
+"""
+
+
+async def write_span_difference(
+    source: RecoverySource,
+    wal: ArchivedWal,
+    span: SpanFootprint,
+    tables: Sequence[NamedTable],
+    omitted: frozenset[str],
+    *,
+    delete_inserted: bool,
+) -> tuple[list[TableDifference], list[str]]:
+    """Return the tables with rows to revert, and warnings about what stays. Raises Refused."""
+    first, folder = min(span.locked_at.values(), default=span.first.position), span.writes.parent
+    async with paused_standby(source, wal, first, span.last.lsn, omitted) as standby:
+        if not (exported := await export_tables(standby, span, tables, folder)):
+            message = "The named tables did not exist when the span began. Take --since from the list."
+            raise Refused(message, reason=Reason.TABLE_NOT_FOUND)
+        await standby.promote()
+        source.tracker.step("Reading")
+        async with standby.session(span.database) as session:
+            await roll_back_prepared(session)
+            await session.execute(f"{READER}; {_WRITES}")
+            await session.copy_to_table("writes", source=span.writes)
+            await session.execute("CREATE INDEX ON writes (file, old, n); ANALYZE writes")
+            writer = _Writer(session, span, folder, delete_inserted)
+            for table in tables:
+                if (before := exported.get(table.live.root.oid)) is None:
+                    writer.warnings.append(f"{table.live.root.name} did not exist when the span began, and stays.")
+                    continue
+                after = replace(before.state, leaves={})
+                if oid := await table.find_oid(session):
+                    await require_restored(standby, session, after := await read_state(session, oid))
+                await writer.add(_Comparison(table, before, after, span.truncated))
+    if writer.missing_columns and not writer.tables:
+        message = (
+            f"Add {', '.join(writer.missing_columns)} again first. Undo refills columns, but does not create them."
+        )
+        raise Refused(message, reason=Reason.CANNOT_UNDO)
+    missing = [f"{name} has been dropped. Add it again to get its values back." for name in writer.missing_columns]
+    return writer.tables, missing + writer.warnings
+
+
+class _Comparison:
+    """How one table's columns and partitions correspond before the span, after it, and now. Pure."""
+
+    def __init__(self, table: NamedTable, before: ExportedTable, after: TableState, truncated: set[int]) -> None:
+        self.table, self.before, self.after = table, before, after
+        then, live = before.state, table.live
+        self.old = then.match_columns(live)
+        surviving = {column.number for column in (after if after.root.oid == then.root.oid else then).columns}
+        self.refilled = {now.name for now, old in self.old.items() if old.number not in surviving}
+        self.new = {now: new for now, new in after.match_columns(live).items() if now.name not in self.refilled}
+        self.shared = [column for column in self.old if column in self.new]
+        self.missing = [c.name for c in then.columns if not c.generated and c not in self.old.values()]
+        former = {column.name: self.old[column].name for column in self.shared}
+        self.key = next((key for key in live.keys if {former.get(n, "") for n in key} in map(set, then.keys)), [])
+        files = {leaf.file_number for leaf in after.leaves.values()}
+        replaced = {oid for oid, leaf in then.leaves.items() if leaf.file_number not in files}
+        self.emptied = {oid for oid in replaced if oid in truncated or oid not in after.leaves}
+        self.rewritten = replaced - self.emptied
+
+    def check(self, *, delete_inserted: bool) -> None:
+        """Raise Refused if the old values cannot be put back faithfully."""
+        live, named = self.table.live, self.table.named_columns
+        if not self.old:
+            raise cannot_undo(f"{live.root.name} has none of the columns that it had before the span.")
+        is_followed = not self.rewritten and all(
+            leaf.has_tids or oid in self.emptied for oid, leaf in self.before.leaves.items()
+        )
+        if not self.key and (named or self.refilled or delete_inserted or not is_followed):
+            raise cannot_undo(
+                f"{live.root.name} needs a primary key or NOT NULL unique index, now and before the span."
+            )
+        if unknown := named - {column.name for column in self.old}:
+            raise cannot_undo(f"{live.root.name}.{min(unknown)} is generated, or did not exist before the span.")
+        files = {leaf.file_number for leaf in live.leaves.values()}
+        is_rewritten = bool(self.rewritten) or any(leaf.file_number not in files for leaf in self.after.leaves.values())
+        for now, old in self.old.items():
+            is_same = (live.root.oid, now.number) == (self.before.state.root.oid, old.number)
+            if is_same and now.name not in named and now.is_converted_from(old, is_rewritten=is_rewritten):
+                raise cannot_undo(
+                    f"The type of {live.root.name}.{now.name} has changed. Name it with --column to put its old values "
+                    "back without a conversion."
+                )
+
+    def live_oid(self, leaf: Table) -> int:
+        """Return the OID of the live table or partition, or 0 if it no longer exists."""
+        found = self.table.live.find_leaf(leaf)
+        return found.oid if found else 0
+
+    def changes_sql(self) -> str:
+        def row(columns: Iterable[Column]) -> str:
+            return f"ROW({', '.join(_names(columns))})::text"
+
+        changed = "CASE WHEN old.c{0} IS DISTINCT FROM new.c{0} THEN {0} END"
+        return _CHANGES.format(
+            key=row(column for column in self.shared if column.name in self.key) if self.key else "(file, at)::text",
+            shared=row(self.shared),
+            old=row(self.old),
+            new=row(self.new),
+            changed=", ".join(changed.format(column.number) for column in self.shared),
+            refills=bool(self.refilled),
+            target_rel="old.rel" if self.table.moves_rows else "CASE WHEN old.rel IS NOT NULL THEN new.rel END",
+        )
+
+
+def _names(columns: Iterable[Column], suffix: str = "") -> list[str]:
+    return [f"c{column.number}{suffix}" for column in columns]
+
+
+@dataclass(slots=True)
+class _Writer:
+    session: Session
+    span: SpanFootprint
+    folder: Path
+    delete_inserted: bool
+    tables: list[TableDifference] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    missing_columns: list[str] = field(default_factory=list)
+    rows: int = 0
+
+    async def add(self, how: _Comparison) -> None:
+        how.check(delete_inserted=self.delete_inserted)
+        session, live, named = self.session, how.table.live, how.table.named_columns
+        old, new = (", ".join(_names(columns, " text")) for columns in (how.old, how.new))
+        await session.execute(_TABLES.format(old=old, new=new))
+        await self._load_before(how)
+        leaves = await self._load_after(how)
+        await session.execute(how.changes_sql())
+        numbers = [column.number for column in live.columns if column.name in named]
+        selected = _SELECTED.format(
+            deletes=self.delete_inserted, refills=bool(how.refilled), named=f"ARRAY{numbers}::int[]"
+        )
+        used = {oid for pair in await session.fetch(f"SELECT DISTINCT old_rel, new_rel {selected}") for oid in pair}
+        if 0 in used:
+            former = (how.before.state.leaves | how.after.leaves).values()
+            gone = ", ".join(leaf.printed_name for leaf in former if not how.live_oid(leaf))
+            raise cannot_undo(f"{live.root.name} lacks the partitions {gone}. Create them again first.")
+        if used:
+            file = self.folder / f"rows-{live.root.oid}"
+            query = f"SELECT {self.rows} + row_number() OVER (), old_rel, new_rel, at, old, new {selected}"
+            self.rows += int((await session.copy_from_query(query, output=file)).split()[-1])
+            columns = SpanColumns(
+                [c.name for c in how.old], [c.name for c in how.new], named | how.refilled, bool(how.emptied)
+            )
+            leaves = [leaf for leaf in leaves if leaf.relation.oid in used]
+            self.tables.append(TableDifference(live.root, live.columns, leaves, file, columns))
+        await self._report_what_stays(how)
+        await session.execute("DROP TABLE before, after, after_values, changes")
+
+    async def _load_before(self, how: _Comparison) -> None:
+        for oid, export in how.before.leaves.items():
+            leaf = how.before.state.leaves[oid]
+            await self.session.execute(f"""
+                ALTER TABLE before ALTER rel SET DEFAULT {how.live_oid(leaf)},
+                                   ALTER file SET DEFAULT {leaf.file_number},
+                                   ALTER is_emptied SET DEFAULT {oid in how.emptied}""")
+            columns = ["at", *_names(how.old)] if export.has_tids else _names(how.old)
+            await self.session.copy_to_table("before", source=export.file, columns=columns)
+
+    async def _load_after(self, how: _Comparison) -> list[WrittenLeaf]:
+        """Return the live leaves, each with its file after the span and the blocks that were read."""
+        files = {oid: (leaf.file_number, BlockSet()) for oid, leaf in how.table.live.leaves.items()}
+        values = ", ".join(f"t.{column.name}" for column in how.new.values())
+        for oid, leaf in how.after.leaves.items():
+            blocks = self.span.blocks.get(leaf.file_number, BlockSet())
+            if oid not in how.before.leaves or how.before.leaves[oid].is_whole:
+                blocks = await all_blocks(self.session, leaf)
+            files[how.live_oid(leaf)] = leaf.file_number, blocks
+            select = f"{leaf.file_number}::oid, {how.live_oid(leaf)}::oid AS rel, t.ctid, '', ROW({values})::text"
+            await self.session.execute(
+                """INSERT INTO after SELECT rel, file, at, (body).* FROM (
+                       SELECT rel, file, at, body::after_values FROM matriarch_undo_reader.versions($1) OFFSET 0) v""",
+                in_blocks(select, leaf.identifier, blocks),
+            )
+        return [WrittenLeaf(relation, how.key, *files[relation.oid]) for relation in how.table.partitions]
+
+    async def _report_what_stays(self, how: _Comparison) -> None:
+        name, named = how.table.live.root.name, how.table.named_columns
+        self.missing_columns += [f"{name}.{column}" for column in how.missing]
+        others = {column.number: column.name for column in how.shared if column.name not in named}
+        if kept := [f"{others[n]} ({rows})" for n, rows in await self.session.fetch(_CHANGED_COLUMNS) if n in others]:
+            self.warnings.append(f"Changed values in {name} stay unless --column names them: {', '.join(kept)}.")
+        inserted = await self.session.fetchval("SELECT count(*) FROM changes WHERE old IS NULL")
+        if inserted and not self.delete_inserted:
+            self.warnings.append(f"Rows inserted into {name} stay without --delete-inserted: {inserted}.")
