@@ -12,5 +12,6 @@ spec:
     cluster: ledger
   undo:
     transaction: "48213"
-    # To revert the transaction, add this to a new Restore:
+    # For a span of time, set since, until, tables and `all: true` instead.
+    # To revert, add this to a new Restore:
     # confirm: ledger

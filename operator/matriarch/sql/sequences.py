@@ -42,6 +42,11 @@ _USES = f"""
     WHERE relation = ANY ($1::oid[]) AND (SELECT true FROM pg_sequence WHERE seqrelid = sequence)
     GROUP BY 1, 2, 3, 4, 5, number ORDER BY is_owned DESC, number, sequence DESC
 """
+# By OID, because the sequence's owner could put a view under its name, whose functions would run as the caller.
+_IF_BEHIND = """
+    FROM pg_sequence WHERE seqrelid = $1
+    AND ($2::int8 - coalesce(pg_sequence_last_value(seqrelid)::numeric + seqincrement, seqstart)) * seqincrement >= 0
+"""
 
 
 class SequenceFacts(NamedTuple):
@@ -116,6 +121,16 @@ async def advance(session: Connection, sequence: SequenceFacts, used: int) -> No
     if Position(used, is_called=True).progress(sequence.increment) > position.progress(sequence.increment):
         value = max(sequence.minimum, min(used, sequence.maximum))
         await session.execute(set_positions_sql({sequence: Position(value, is_called=True)}))
+
+
+async def is_behind(session: Connection, sequence: SequenceFacts, used: int) -> bool:
+    """Return whether the sequence has yet to reach `used`. One that was restarted counts as at its start value."""
+    return bool(await session.fetchval(f"SELECT true {_IF_BEHIND}", sequence.oid, used))
+
+
+async def catch_up(session: Connection, sequence: SequenceFacts, used: int) -> None:
+    """Like `advance`, but in one statement, for a superuser in a database that is in use."""
+    await session.execute(f"SELECT setval(seqrelid, $2) {_IF_BEHIND}", sequence.oid, used)
 
 
 async def read_furthest(session: Connection, sequence: SequenceFacts, column: str, source: str) -> int | None:
