@@ -8,7 +8,8 @@ from functools import partial
 import pytest
 
 from tests.sql.command import CommandError, matriarch
-from tests.sql.paths import back_up_files
+from tests.sql.paths import assert_same, back_up_files, erase
+from tests.sql.sample import SAMPLES
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -150,3 +151,15 @@ def test_the_list_has_every_removal_and_no_other_ddl(source):
         undo(*REVERT, "--table", "part")
     with pytest.raises(CommandError, match="BadSpec"):
         undo(*REVERT, "--column", "name")
+
+
+@pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
+def test_every_sample_database_is_refilled(source, sample):
+    sample.create(source)
+    names = source.names("relkind IN ('r', 'p') AND NOT relispartition AND relpersistence = 'p'")
+    before, archive, since = source.rows("postgres"), back_up_files(source), datetime.now(UTC)
+    erase(source)
+    matriarch("undo", *archive, "--since", since, *(f"--table={name}" for name in names), "--all", "--apply")
+    after = source.rows("postgres")
+    assert_same({name: after[name] for name in names}, {name: before[name] for name in names})
+    source.sql(sample.writes)

@@ -99,9 +99,9 @@ spec:
                   message: 'undo finds its time and database from the transaction: remove recoveryTarget and database'
                   rule: '!has(self.undo) || !(has(self.recoveryTarget) || has(self.database))'
                 - fieldPath: .undo.confirm
-                  message: undo.confirm must equal target.cluster, and needs undo.transaction
-                  rule: '!has(self.undo) || !has(self.undo.confirm) || (has(self.undo.transaction) && self.undo.confirm ==
-                    self.target.cluster)'
+                  message: undo.confirm must equal target.cluster, and needs undo.transaction or undo.all
+                  rule: '!has(self.undo) || !has(self.undo.confirm) || ((has(self.undo.transaction) || (has(self.undo.all)
+                    && self.undo.all)) && self.undo.confirm == self.target.cluster)'
                 - fieldPath: .inPlace.confirm
                   message: 'inPlace.confirm must equal target.cluster: this replaces the data of that cluster'
                   messageExpression: '''inPlace.confirm must be '' + self.target.cluster + '', the cluster whose data is replaced'''
@@ -1923,8 +1923,8 @@ spec:
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                           type: string
                 undo:
-                  description: Lists transactions, or previews or reverts one. `source` is any physical backup beside the
-                    WAL archive.
+                  description: Lists commits, or previews or reverts one or a span. `source` is any physical backup beside
+                    the WAL archive.
                   type: object
                   properties:
                     since:
@@ -1932,6 +1932,43 @@ spec:
                       maxLength: 40
                       pattern: ^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}(:?\d{2})?)$
                       type: string
+                    until:
+                      description: The time of the last commit to include.
+                      maxLength: 40
+                      pattern: ^\d{4}-\d{2}-\d{2}[T ]\d{2}:\d{2}:\d{2}(\.\d{1,9})?(Z|[+-]\d{2}(:?\d{2})?)$
+                      type: string
+                    database:
+                      description: Lists only this database. With `all`, defaults to the application's.
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    tables:
+                      description: Lists only the commits that changed these tables. With `all`, the tables to revert.
+                      maxItems: 200
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        maxLength: 300
+                        minLength: 1
+                        type: string
+                    all:
+                      description: 'Previews or reverts the span from `since` to `until`: reinserts vanished rows, and refills
+                        recreated columns.'
+                      type: boolean
+                    columns:
+                      description: With `all`, also reverts these columns, each as `COLUMN` or `TABLE.COLUMN`.
+                      maxItems: 200
+                      minItems: 1
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        maxLength: 300
+                        minLength: 1
+                        type: string
+                    deleteInserted:
+                      description: With `all`, also deletes the rows that the span inserted.
+                      type: boolean
                     limit:
                       description: The number of transactions or rows in the report. Defaults to 20.
                       maximum: 10000
@@ -1943,7 +1980,7 @@ spec:
                       pattern: ^[0-9]{1,19}$
                       type: string
                     confirm:
-                      description: Set this to `target.cluster` to revert the transaction. Otherwise nothing is changed.
+                      description: Set this to `target.cluster` to revert. Otherwise nothing is changed.
                       maxLength: 63
                       type: string
                     skipConflicts:
