@@ -85,7 +85,7 @@ async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> No
     since, until = "2026-03-01T02:00:00.000001+00:00", "2026-03-01T02:00:00.000002+00:00"
     span = {"all": True, "since": since, "until": until, "tables": ["User"], "confirm": "orders"}
     for number, bad in enumerate(({"all": True}, {"columns": ["a"], "database": "b"}, {**span, "transaction": "7"})):
-        assert condition(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "BadSpec")
+        assert condition(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "Refused")
     await start(world, "span", {"undo": {**span, "columns": ["name"], "deleteInserted": True}})
     (undo,) = (task(job).undo for job in await world.jobs("undo"))
     assert (undo.since, undo.until, undo.database, undo.tables, undo.columns) == (

@@ -156,7 +156,9 @@ def test_the_list_has_every_removal_and_no_other_ddl(source):
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_every_sample_database_is_refilled(source, sample):
     sample.create(source)
-    names = source.names("relkind IN ('r', 'p') AND NOT relispartition AND relpersistence = 'p'")
+    # A table without columns is refused, and a row that violates a NOT VALID constraint is a conflict.
+    names = source.names("""relkind IN ('r', 'p') AND NOT relispartition AND relpersistence = 'p' AND relnatts > 0
+                            AND oid NOT IN (SELECT conrelid FROM pg_constraint WHERE NOT convalidated)""")
     before, archive, since = source.rows("postgres"), back_up_files(source), datetime.now(UTC)
     erase(source)
     matriarch("undo", *archive, "--since", since, *(f"--table={name}" for name in names), "--all", "--apply")
