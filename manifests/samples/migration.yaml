@@ -16,4 +16,4 @@ spec:
       path: /app/prisma/migrations
   rehearse: true
   # A migration that deletes data runs only if it is listed here.
-  allowDestructive: [20260301120000_drop_legacy_prices]
+  allowDestructive: ["20260301120000_drop_legacy_prices:Product.legacyPrice"]

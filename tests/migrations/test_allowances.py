@@ -109,6 +109,10 @@ def test_sqlite_rebuilds_without_a_rehearsal(sqlite: Project, files: list[str], 
         (["UPDATE t SET blank = b; ALTER TABLE t DROP b; DROP TABLE unused; VACUUM"], ""),
         (["DELETE FROM t WHERE a = 'a1'; INSERT INTO t (id, a) VALUES (9, 'a1')", "UPDATE t SET a = b, b = a"], ""),
         (["UPDATE t SET b = NULL WHERE b = 'b1'", "UPDATE t SET b = nullif(b, 'b2')"], ""),
+        ([rebuild("id integer PRIMARY KEY, a text, c text", "id, a, '[' || b || ']'")], ""),
+        ([rebuild("id integer PRIMARY KEY, a text, c text", "id, a, substr(b, 2)")], "2:t.b"),
+        (["CREATE TABLE u AS SELECT b, id FROM t WHERE id < 3; ALTER TABLE t DROP b", "DROP TABLE u"], "3:u"),
+        (["CREATE TABLE u AS SELECT b, id + 1 AS id FROM t; ALTER TABLE t DROP b"], "2:t.b"),
         (["UPDATE t SET b = NULL WHERE b IS NOT NULL"], "2:t.b"),
         (["ALTER TABLE t ADD c text; UPDATE t SET c = b WHERE id = 1; ALTER TABLE t DROP b"], "2:t.b"),
         ([rebuild("id integer PRIMARY KEY, a text", "id, a", "id > 1")], "2:t 2:t.b"),
@@ -135,6 +139,15 @@ def test_what_the_application_writes_during_the_deploy_counts(project: Project, 
     with pytest.raises(DeployFailed) as caught:
         project.deploy(allow_destructive=rehearse_on_clone(project).verified, progress=write_meanwhile)
     assert caught.value.reason == "DestructiveMigration"
+
+
+@pytest.mark.parametrize(("condition", "expected"), [("liked", ""), ("liked OR id = 2", "2:t.liked")])
+def test_a_flag_may_become_a_list_of_keys(project: Project, condition: str, expected: str) -> None:
+    project.prepare(
+        "CREATE TABLE t (id integer PRIMARY KEY, liked boolean); INSERT INTO t VALUES (1, true), (2, false)",
+        f"CREATE TABLE likes AS SELECT id FROM t WHERE {condition}; ALTER TABLE t DROP liked",
+    )
+    assert_needs(project, expected, rehearse_on_clone(project))
 
 
 def test_the_text_decides_if_a_stored_procedure_commits(postgresql: Project) -> None:

@@ -57,7 +57,7 @@ def test_each_row_changes_as_intended_and_stays_protected(postgresql: Project, s
 @pytest.mark.parametrize(
     "sql",
     [
-        AS_A + ADD,
+        for_each("VALUES ('a'), ('b')") + ADD,
         "SELECT set_config('app.tenant', 'a', false); COMMIT; DELETE FROM note WHERE n = 0;",
         for_each("SELECT tenant FROM note"),
         f"DO $$ BEGIN COMMIT; SET row_security = on; {ADD} END $$;",
@@ -68,6 +68,13 @@ def test_a_statement_whose_rows_are_ambiguous_fails(postgresql: Project, sql: st
     with pytest.raises(DeployFailed, match=r"matriarch\.rows|row_security"):
         postgresql.deploy()
     assert values(postgresql) == [0, 0]
+
+
+@pytest.mark.parametrize("sql", [AS_A + ADD, f"DO $$ BEGIN PERFORM set_config('app.tenant', 'a', true); {ADD} END $$;"])
+def test_a_stated_tenant_limits_the_statement_with_a_warning(postgresql: Project, sql: str) -> None:
+    postgresql.prepare(START, f"{sql} RESET app.tenant; SELECT 1; {ADD}")
+    (applied,) = postgresql.deploy().applied
+    assert (values(postgresql), len(applied.warnings)) == ([2, 1], 1)
 
 
 def test_a_default_tenant_does_not_limit_a_backfill(postgresql: Project) -> None:

@@ -99,7 +99,7 @@ def _rollback_check(facts: MigrationFacts) -> Check:
     if facts.backup is not None:
         return Check("rollback", "pass", f"`matriarch restore` can return to {facts.backup}.")
     destructive = facts.history.destructive if facts.history else ()
-    risk = f" These pending migrations destroy data: {listed(destructive)}." if destructive else ""
+    risk = f" These pending migrations may destroy data: {listed(destructive)}." if destructive else ""
     if facts.backups_known:
         return Check("rollback", "warn", f"There is no backup to return to.{risk}", "Run `matriarch backup`.")
     return Check("rollback", "warn" if risk else "skip", f"No store was given.{risk}", "Add --store.")

@@ -28,9 +28,11 @@ class MovedValues:
     table: str
     column: str
     target: str
+    target_table: str | None = None  # if it is another
 
     def describe(self) -> str:
-        return f"values of {self.table}.{self.column} arrived in {self.target}"
+        target = f"{self.target_table}.{self.target}" if self.target_table else self.target
+        return f"values of {self.table}.{self.column} arrived in {target}"
 
 
 @dataclass(slots=True)
@@ -111,6 +113,17 @@ class RowComparison:
         differs = self.scratch.any_pair(self.before, self.after, pair, equal=False)
         return not differs and self.scratch.any_pair(self.before, self.after, pair, equal=True)
 
+    def _has_other_notation(self, source: ColumnState, target: ColumnPair) -> bool:
+        """Return whether the target has the source's values in another type, or inside a fixed text."""
+        scratch, before, after = self.scratch, self.before, self.after
+        pair = replace(target, old=source, before=f"c{self.old.columns.index(source)}")
+        if not scratch.count("pairs", "true") or not scratch.has_values(after, target.after):
+            return False
+        if scratch.is_wrapped(before, after, pair):
+            return True
+        is_retyped = source.type != target.new.type
+        return is_retyped and scratch.judge_conversion(before, after, pair, frozenset(), updated=False) == (0, 0)
+
     def _follow_dropped(self, altered: Sequence[ColumnPair]) -> dict[str, str]:
         """A dropped column is no loss if a column that was new or empty has its values."""
         scratch, label, successors = self.scratch, self.old.label, {}
@@ -123,6 +136,8 @@ class RowComparison:
             )
             is_read = column.name.lower() in self.hints.copied
             target = next((c for c in (*free, *altered) if self._has_arrived(column, c)), None)
+            if target is None and is_read:
+                target = next((c for c in free if self._has_other_notation(column, c)), None)
             if target is not None and (is_distinctive or is_read):
                 self.found.moved.append(MovedValues(label, column.name, target.new.name))
                 if target in free:

@@ -141,6 +141,17 @@ class Scratch:
             pairs CROSS JOIN {before} b ON b.rowid = before_id CROSS JOIN {after} a ON a.rowid = after_id
             WHERE (b.{column.before} IS a.{column.after}) = {equal}""")
 
+    def is_wrapped(self, before: str, after: str, column: ColumnPair) -> bool:
+        """Return whether all paired rows have their old value between the same prefix and suffix, as in `["…"]`."""
+        query = f"""
+            SELECT min(place) > 0 AND min(frame) = max(frame) FROM (
+                SELECT place, place || substr(result, 1, place - 1) || substr(result, place + length(source)) AS frame
+                FROM (SELECT *, coalesce(instr(result, source), 0) AS place FROM (
+                    SELECT CAST(b.{column.before} AS TEXT) AS source, CAST(a.{column.after} AS TEXT) AS result
+                    FROM pairs JOIN {before} b ON b.rowid = before_id JOIN {after} a ON a.rowid = after_id
+                ) WHERE source <> ''))"""
+        return not self.is_constant(before, column.before) and bool(self.connection.execute(query).get)
+
     def is_constant(self, table: str, column: str) -> bool:
         return not self._exists(f"{table} WHERE old AND {column} IS NOT (SELECT {column} FROM {table} WHERE old)")
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from matriarch.migrations.comparison.constraints import Constraint
 from matriarch.migrations.comparison.hints import NO_HINTS, Hints
+from matriarch.migrations.comparison.relocation import follow_to_new_tables
 from matriarch.migrations.comparison.rows import Differences, RowComparison
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch, interruptible, open_scratch
 from matriarch.migrations.comparison.state import TableState, ValueReader
@@ -74,13 +75,14 @@ class Comparison:
             if new is None and (new := await self._find_copy(reader, table, added)):
                 added.remove(new)
             if new is not None:
-                await self._compare_table(reader, table, new, hints, found)
+                await self._compare_table(reader, table, new, hints, found, added=added)
                 found.losses += _not_disproved(suspected, found, hints)
                 continue
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
                 found.losses.append(Loss("Table", label, rows=rows))
-        if any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses):
+        is_relocated = any(values.target_table for values in found.moved)
+        if is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses):
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
             await self._watch_all(reader, states)
         return found
@@ -142,7 +144,14 @@ class Comparison:
                 )
 
     async def _compare_table(
-        self, reader: ValueReader, table: _Watched, new: TableState, hints: Hints, found: Differences
+        self,
+        reader: ValueReader,
+        table: _Watched,
+        new: TableState,
+        hints: Hints,
+        found: Differences,
+        *,
+        added: Sequence[TableState],
     ) -> None:
         old, scratch = table.state, self._scratch
         pairs = _pair_columns(old, new, table.columns)
@@ -161,6 +170,7 @@ class Comparison:
             else:
                 comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, found)
                 names |= await interruptible(scratch.connection, comparison.run)
+                await follow_to_new_tables(comparison, reader, added)
                 scratch.drop(table.rows)
             table.rows, table.columns = rows, set(names.values())
         found.dropped += _follow_constraints(table, new, names)

@@ -279,7 +279,11 @@ class PostgresDatabase:
                 await session.execute(self._save_row(table, make_row()))
         except (StepError, *DRIVER_ERRORS) as error:
             raise await self._abort(step_error(error, step.statements, uncertain=may_have_committed)) from error
-        return StepResult(lock, losses=tuple(losses))
+        return StepResult(lock, self.take_warnings(), tuple(losses))
+
+    def take_warnings(self) -> tuple[str, ...]:
+        warnings, self._deploy.step_warnings = self._deploy.step_warnings, []
+        return tuple(dict.fromkeys(warnings))
 
     async def run_guarded(self, step: Step) -> list[Loss]:
         """Run the statements in the open transaction, and return their losses. Raises StepError or asyncpg's errors."""

@@ -96,6 +96,7 @@ class DeployState:
     empty: dict[int, Table] = field(default_factory=dict)  # the other tables from before the deploy
     emptied: dict[int, Loss] = field(default_factory=dict)  # by a targeted delete
     written: set[int] = field(default_factory=set)  # by the deploy, so their rows no longer show what they had
+    step_warnings: list[str] = field(default_factory=list)  # not yet reported
 
     async def read_side_effects(self) -> list[Loss]:
         # A rollback to a savepoint returns a table to `existing`.
@@ -136,7 +137,7 @@ class StepGuard:
 
     def __init__(self, session: Session, deploy: DeployState, step: Step) -> None:
         self._session, self._deploy, self._existing, self._step = session, deploy, deploy.existing, step
-        self._visibility = RowVisibility(session)
+        self._visibility = RowVisibility(session, deploy.step_warnings)
         self._start: dict[int, _Activity] = {}
         self._previous: dict[int, _Activity] = {}
         self._savepoints: dict[str, tuple[dict[int, Table], list[Loss], set[int]]] = {}

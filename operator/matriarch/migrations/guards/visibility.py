@@ -117,8 +117,9 @@ class Reach:
 class RowVisibility:
     """Lifts row security for one step. Methods raise StepError or asyncpg's errors."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, session: Session, warnings: list[str]) -> None:
+        self._session, self._warnings = session, warnings
+        self._settings = ""  # the step's own SET statements and calls of set_config, outside blocks
         self.lifted: set[int] = set()  # the tables to force again
 
     @asynccontextmanager
@@ -128,6 +129,8 @@ class RowVisibility:
         The block receives the code of the functions that DO, CALL or SELECT can reach.
         """
         session, first = self._session, statements[0]
+        if first.match(r"SET\b|SELECT (pg_catalog\.)?set_config\b(?!.*\bFROM\b)"):
+            self._settings += first.text.lower()
         # A block or a function may protect the database's first table, and then use it.
         if first.match(_READS_NO_ROWS) or not (first.match(r"(DO|CALL|SELECT)\b") or await self._has_row_security()):
             yield ""
@@ -149,7 +152,9 @@ class RowVisibility:
         if session.is_in_transaction() and not manages_force:
             await self._lift([table for table in tables if table.owned and table.oid not in by_tenant])
             tables = [table for table in tables if not table.owned]
-            await self._refuse_tenant(reach, first, self.lifted - by_tenant)
+            selected = await self._limited_to_tenant(reach, first, self.lifted - by_tenant)
+            await self._force(selected)
+            by_tenant |= selected
         hidden = [table.name for table in tables if table.oid not in by_tenant and await self._hides_rows(reach, table)]
         if reach.has(_SETS_FORCE) and not await session.fetchval(_BYPASSES):
             hidden.append("the table that it protects")
@@ -206,13 +211,16 @@ class RowVisibility:
                     found.add(oid)
         return found
 
-    async def _refuse_tenant(self, reach: Reach, statement: Statement, lifted: set[int]) -> None:
-        """Refuse if the migration sets a tenant, and lifting FORCE shows the statement more rows than that tenant's."""
-        session = self._session
+    async def _limited_to_tenant(self, reach: Reach, statement: Statement, lifted: set[int]) -> set[int]:
+        """Return the tables whose policies must apply, because the step has selected one of several tenants.
+
+        Raises StepError if the tenant may just be left over from a loop or an earlier step.
+        """
+        session, found = self._session, set[int]()
         if not lifted or statement.match(r"ALTER\b|CREATE (OR REPLACE )?(FUNCTION|PROCEDURE)\b"):
-            return
+            return found
         if await self._requested_rows() == "all":
-            return
+            return found
         for oid, name in (await self._reached(reach, lifted)).items():
             policies = await read_policies(session, oid)
             if policies.allow_all or not reach.relies_on_policies(name, policies.columns):
@@ -222,13 +230,21 @@ class RowVisibility:
                 if not (sets_it or await was_set(session, setting)):
                     continue
                 await session.execute("SET row_security = on")  # The policy may query other protected tables.
-                if await has_rows_outside(session, oid, "false" if sets_it else policies.condition):
+                if not await has_rows_outside(session, oid, "false" if sets_it else policies.condition):
+                    continue
+                if reach.has(r"\bLOOP\b") if sets_it else setting.lower() not in self._settings:
                     raise StepError(
                         MigrationReason.FAILED,
                         f"The migration sets {setting}, but the statement would see all tenants' rows of {name}. Put "
                         "SET matriarch.rows = 'tenant' before it to apply the policies, or SET matriarch.rows = 'all'",
                         statement.line,
                     )
+                found.add(oid)
+                self._warnings.append(
+                    f"Line {statement.line}: {setting} is set, so the statement saw only that tenant's rows of {name}. "
+                    "State what is meant with SET matriarch.rows = 'tenant' or 'all'."
+                )
+        return found
 
     async def _lift(self, tables: Sequence[FilteredTable]) -> None:
         if oids := {table.oid for table in tables}:

@@ -172,7 +172,7 @@ class AllWriters(PostgresDatabase):
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         await self._run(step, lambda: self._save_row(table, make_row()))
-        return StepResult()
+        return StepResult(warnings=self._writers[0].take_warnings())
 
     async def _run(self, step: Step, make_record: Callable[[], str]) -> None:
         """Run the step, and then the statement that records it. Raises StepError."""
