@@ -150,6 +150,11 @@ def test_a_flag_may_become_a_list_of_keys(project: Project, condition: str, expe
     assert_needs(project, expected, rehearse_on_clone(project))
 
 
+def test_equal_columns_are_not_taken_for_exchanged(sqlite: Project) -> None:
+    sqlite.prepare(START + "UPDATE t SET b = a", rebuild("id integer PRIMARY KEY, a, b, blank", "*", "id < 3"))
+    assert_needs(sqlite, "2:t", rehearse_on_clone(sqlite))
+
+
 def test_the_text_decides_if_a_stored_procedure_commits(postgresql: Project) -> None:
     procedure = "CREATE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN COMMIT; END';"
     postgresql.prepare(START + procedure, "DO $$ BEGIN DROP TABLE t; CALL p(); END $$")

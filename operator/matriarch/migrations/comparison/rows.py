@@ -81,7 +81,8 @@ class RowComparison:
         self.found.losses += [Loss("Rows", label, rows=lost)] * (lost > 0)
         if not remaining:
             return successors
-        exchanged = self._follow_overwritten([*altered, *retyped])
+        converted = [column for column in retyped if scratch.any_pair(before, after, column, equal=False)]
+        exchanged = self._follow_overwritten([*altered, *converted])
         self.found.losses += self._quoted_names(altered)
         for column in self.columns:
             if column.old.name in exchanged:

@@ -10,7 +10,7 @@ from matriarch.sql.tokens import scan
 
 BREAKPOINT = "--> statement-breakpoint"  # Drizzle's statement separator
 _NEW_STATEMENT = re.compile(
-    r"(?:\s+|--[^\n]*|/\*.*?\*/)*+(?:;|\Z|(?:DROP|ALTER|DELETE|UPDATE|INSERT|CREATE|TRUNCATE|REVOKE|GRANT|DO)\b)",
+    r"(?>\s+|--[^\n]*|/\*.*?\*/)*+(?:;|\Z|(?:DROP|ALTER|DELETE|UPDATE|INSERT|CREATE|TRUNCATE|REVOKE|GRANT|DO)\b)",
     re.IGNORECASE | re.DOTALL,
 )
 _ONLY_SQLITE = re.compile(r"/\*|`|\[(?<![\w\])]\[)[\w ]*\w\w'")
