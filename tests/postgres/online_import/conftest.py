@@ -1,4 +1,4 @@
-"""PostgreSQL 17 and 18 come from the image, and 13 from conda-forge. Each server starts when a test first needs it."""
+"""PostgreSQL 17 comes from the image, and other versions from conda-forge. A server starts when a test needs it."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from tests.postgres.online_import.servers import LEDGER, PASSWORD, Database, Loc
 
 @pytest.fixture(scope="module")
 def programs() -> Iterator[Callable[[int], Path]]:
-    image = rootfs.ensure("18").path
-
     @functools.cache
     def install(major: int) -> Path:
         folder = Path(root, f"bin{major}")
         folder.mkdir()
-        if major >= 17:
-            install_tools(image, folder, str(major))
+        if major == 17:
+            install_tools(rootfs.ensure("17").path, folder, str(major))
             return folder
         prefix = conda_environment.ensure("postgresql", f"postgresql={major}")
         unprivileged = "setpriv --reuid=65534 --regid=65534 --clear-groups"
-        for name in ("initdb", "postgres"):
+        for name in ("initdb", "postgres", "pg_basebackup"):
             (folder / name).write_text(f'#!/bin/sh\ncd /\nexec {unprivileged} {prefix}/bin/{name} "$@"\n')
             (folder / name).chmod(0o755)
+        for name in ("pg_dump", "pg_restore", "psql", "pg_amcheck"):
+            (folder / name).symlink_to(prefix / "bin" / name)
         return folder
 
     with tempfile.TemporaryDirectory(prefix="import", dir="/tmp") as root, pytest.MonkeyPatch.context() as patch:
