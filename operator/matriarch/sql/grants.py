@@ -16,13 +16,14 @@ ON_SCHEMAS = """
     pg_namespace n, LATERAL (
         SELECT 'SCHEMA', quote_ident(nspname), '', nspowner, coalesce(nspacl, acldefault('n', nspowner)))
 """
+# Without OFFSET, PostgreSQL 18.6 crashes if it eliminates a self-join on pg_namespace that the condition adds.
 ON_RELATIONS = """
     pg_class c JOIN pg_namespace n ON n.oid = relnamespace AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S'), LATERAL (
         SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, format('%I.%I', nspname, relname), '', relowner,
                coalesce(relacl, acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner))
         UNION ALL
         SELECT 'TABLE', format('%I.%I', nspname, relname), attname::text, relowner, attacl
-        FROM pg_attribute WHERE attrelid = c.oid AND attacl IS NOT NULL AND NOT attisdropped)
+        FROM pg_attribute WHERE attrelid = c.oid AND attacl IS NOT NULL AND NOT attisdropped OFFSET 0)
 """
 ON_ROUTINES = """
     pg_proc p JOIN pg_namespace n ON n.oid = pronamespace, LATERAL (
