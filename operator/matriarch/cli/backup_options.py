@@ -115,6 +115,12 @@ class RestoreOptions(StoreOptions):
         bool, typer.Option("--amcheck/--no-amcheck", help="Run pg_amcheck before using the restored data.")
     ] = True
     allow_unencrypted: Unencrypted = False
+    exclude_schema: Annotated[
+        list[str] | None, typer.Option("--exclude-schema", help="Leave this schema out of a logical restore.")
+    ] = None
+    exclude_extension: Annotated[
+        list[str] | None, typer.Option("--exclude-extension", help="Leave this extension out of a logical restore.")
+    ] = None
     trust_source: Annotated[bool, typer.Option("--trust-source", help="Accept dumps made by an old pg_dump.")] = False
     to_directory: Annotated[
         Path | None, typer.Option("--to-directory", help="Empty directory to restore a physical backup into.")

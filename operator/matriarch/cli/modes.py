@@ -31,6 +31,8 @@ def rejected(why: str, *names: str) -> dict[str, str]:
     return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {why}" for name in names}
 
 
+_EXCLUSIONS = ("exclude_schema", "exclude_extension")
+_LOGICAL_ONLY = rejected("requires a logical backup of PostgreSQL, with --store and --to.", *_EXCLUSIONS)
 _STORE = {
     "endpoint": "--endpoint requires a store URL. In Kubernetes, the cluster's spec.backup.stores sets the endpoint.",
     "key_file": "--key-file requires a store URL. In Kubernetes, the key comes from the cluster's Secret.",
@@ -52,6 +54,7 @@ BACKUPS: Mapping[str, str] = _STORE
 """Options that `matriarch backups NAME` rejects."""
 
 RESTORE: Mapping[str, str] = {
+    **_LOGICAL_ONLY,
     **_STORE,
     "folder": "--scratch requires --store. In Kubernetes, the Job has a temporary volume.",
     "to": "--to requires --store. In Kubernetes, restore into a cluster with --as NEW or --in-place.",
@@ -76,7 +79,7 @@ RESTORE: Mapping[str, str] = {
 RESTORE_TABLES: Mapping[str, str] = rejected(
     "does not apply to --table, which adds copies to the running database and replaces nothing.",
     "new", "amcheck", "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
-    "reuse", "restore_command", "accept_suspect", "jobs",
+    "reuse", "restore_command", "accept_suspect", "jobs", *_EXCLUSIONS,
 )  # fmt: skip
 """Options that `matriarch restore --table T` rejects."""
 
@@ -94,6 +97,7 @@ RESTORE_TO: Mapping[str, str] = {
 """Options that `matriarch restore --store S --to URL` rejects."""
 
 RESTORE_DIRECTORY: Mapping[str, str] = {
+    **_LOGICAL_ONLY,
     "new": "--as requires NAME, in Kubernetes. With --store, --to-directory sets the destination.",
     "database": "--database requires --to. A physical backup contains the files of all databases.",
     **rejected(
@@ -137,6 +141,7 @@ BACKUP_SQLITE: Mapping[str, str] = {
 """Options that `matriarch backup --url file:PATH` rejects."""
 
 RESTORE_SQLITE: Mapping[str, str] = {
+    **_LOGICAL_ONLY,
     **_ONE_DATABASE,
     **_KUBERNETES,
     **_not_for_sqlite(

@@ -41,6 +41,7 @@ from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
+from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, Retention, StoreSpec
 
@@ -107,6 +108,7 @@ class RestoreTask:
     databases: tuple[str, ...] = ()  # empty: all databases in the backup
     renamed: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)  # name in the backup → name on the target
     jobs: int | None = field(default=None, metadata=LEFT_OUT)  # directory format only; None: the backup's own value
+    left_out: LeftOut | None = field(default=None, metadata=LEFT_OUT)  # schemas and extensions
     keep_old: bool = False  # in-place: keep the replaced database as <name>_before_<id>
     manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
     allow_unencrypted: bool = False

@@ -7,6 +7,7 @@ import re
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.postgres.providers import LeftOut
 
 _LACKS = {
     r"invalid (LC_\w+ )?locale name|could not create locale|ICU is not supported|ICU locale|could not open collator"
@@ -62,8 +63,11 @@ def load_error(operation: str, text: str) -> Refused | Corrupt:
     """Return the error for a statement that the target rejected with the message `text`."""
     for pattern, advice in _LACKS.items():
         if re.search(pattern, text):
+            missing = re.search(r'extension "(.*)" is not available', text)
+            option = f" To leave it out, add {LeftOut(extensions=(missing[1],))}" if missing else ""
             return Refused(
-                f"{operation}: {text}. {advice} and restore again. The backup is intact.", reason=Reason.RESTORE_FAILED
+                f"{operation}: {text}. {advice} and restore again. The backup is intact.{option}",
+                reason=Reason.RESTORE_FAILED,
             )
     text = _SERVER_MESSAGE.sub(lambda message: without_row_values(message[0]), text)
     return Corrupt(f"{operation}: {text}", reason=Reason.RESTORE_FAILED)

@@ -84,7 +84,8 @@ async def check_target(session: Session, databases: Sequence[Database]) -> None:
         if lacking := [name for name in database.extensions if name in unavailable]:
             raise Refused(
                 f"{database.name} has the extension {lacking[0]}, which the target's PostgreSQL {major} lacks. "
-                "Restore into a server that has it (docs/cluster/versions.md).",
+                "Restore into a server that has it (docs/cluster/versions.md), "
+                f"or add --exclude-extension {lacking[0]}",
                 reason=Reason.BAD_SPEC,
             )
         if lacking := [name for name in AT_START if name in database.extensions and name not in loaded]:

@@ -18,6 +18,7 @@ from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.load import search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
+from matriarch.backup.postgresql.load.left_out import read_filter
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.target import TargetDatabase
@@ -30,6 +31,7 @@ from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
+from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.role_settings import assignment
 from matriarch.postgres.session_settings import TEXT_INPUT, set_sql
 from matriarch.postgres.sql import quote
@@ -100,15 +102,23 @@ async def load(
     for_all: list[str] = []
     settings: dict[str, ApplicationSettings] = {}
     create_section = b""
+    given, origin = request.task.left_out or LeftOut(), opened.body.origin.system_identifier
+    filters = {d.name: await read_filter(session, d, given, origin, tracker.warnings.append) for d in wanted}
 
     def heard(line: str) -> None:
-        if found := roles.PASSED_OVER.search(line):
-            tracker.warnings.append(skip_warning(found[0]))
+        if (found := roles.PASSED_OVER.search(line)) and [warning := skip_warning(found[0])] != tracker.warnings[-1:]:
+            tracker.warnings.append(warning)
 
     async def feed(database: Database, sql: Iterator[memoryview]) -> None:
         name, is_partial = database.name, bool(database.omitted_schemas)
-        rewritten = search_path.rewrite_for_rows(sql, settings[name], database.extensions, partial=is_partial)
-        await _feed(server, places[name].temporary, rewritten, stop, heard=heard)
+        rewritten = search_path.rewrite_for_rows(
+            sql, settings[name], database.extensions, partial=is_partial, dump_filter=filters[name]
+        )
+        try:
+            await _feed(server, places[name].temporary, rewritten, stop, heard=heard)
+        except Corrupt as error:
+            filters[name].refuse_dependent(error)
+            raise
 
     for section in opened.details.sections:
         database = section.database

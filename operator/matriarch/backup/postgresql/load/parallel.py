@@ -71,7 +71,8 @@ class ParallelLoad:
         Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
         there must not fail the restore, and pg_restore can only stop on all errors or on none.
         """
-        parts = [part for part in self.opened.details.parts if part.database == name]
+        excluded = left_out.schemas if (left_out := self.request.task.left_out) else ()
+        parts = [part for part in self.opened.details.parts if part.database == name and part.schema not in excluded]
         self.request.tracker.note = f"rows of {name}"
         self._rows([part for part in parts if part.kind == "rows"], place, settings)
         self.request.tracker.note = f"indexes of {name}"
@@ -110,7 +111,7 @@ class ParallelLoad:
         """
         conninfo, _ = self.server.libpq(place, name=_NAME)
         # The server rejects the transaction_timeout that pg_restore 17 sets. search_path.py removes that statement.
-        if self.older:
+        if self.older or self.request.task.left_out:  # Only psql's input is filtered.
             return self.post_data_sql(part)
         with private_file(read(self.request.store, self.opened, part.object)) as archive:
             (database,) = (d for d in self.opened.details.databases if d.name == part.database)

@@ -32,6 +32,7 @@ from matriarch.backup.postgresql.load import (
 from matriarch.backup.postgresql.load.compare import measure
 from matriarch.backup.postgresql.load.errors import difference_error, load_error
 from matriarch.backup.postgresql.load.extension_rows import MovedRows
+from matriarch.backup.postgresql.load.left_out import exclude
 from matriarch.backup.postgresql.load.loader import check_object, load
 from matriarch.backup.postgresql.load.parallel import check_tool
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -94,7 +95,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
         done = await _restore(request, opened)
-    if not done.schemas and len(done.databases) == len(opened.details.databases):
+    if not done.schemas and not task.left_out and len(done.databases) == len(opened.details.databases):
         await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
     return done
 
@@ -111,6 +112,8 @@ async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreRe
         if d.omitted_schemas
     ]
     request.tracker.warnings += interrupted_import.warnings(interrupted_import.in_backup(wanted))
+    if task.left_out:
+        wanted = exclude(wanted, task.left_out, request.tracker.warnings.append)
     server, facts = await _target_server(request.servers)
     await _check_target(facts, opened)
     if not facts.superuser:

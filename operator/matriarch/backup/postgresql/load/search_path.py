@@ -19,6 +19,7 @@ import secrets
 from collections.abc import Collection, Iterator
 
 from matriarch.backup.postgresql.load import extension_steps
+from matriarch.backup.postgresql.load.left_out import DumpFilter
 from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
 from matriarch.backup.postgresql.logical.sql_statements import Statement, Statements
 from matriarch.common.errors import Corrupt
@@ -66,6 +67,7 @@ def rewrite_for_rows(
     extensions: Collection[str] = (),
     *,
     partial: bool = False,
+    dump_filter: DumpFilter | None = None,
 ) -> Iterator[bytes]:
     """Rewrite a dump to load rows with the application's search path, and everything else with the dump's.
 
@@ -80,7 +82,10 @@ def rewrite_for_rows(
             return
         if statement is None:
             return
-        if _ROWS.fullmatch(statement.outline):
+        if dump_filter and dump_filter.skips(statement):
+            for _ in found.rows() if _ROWS.fullmatch(statement.outline) else ():
+                pass
+        elif _ROWS.fullmatch(statement.outline):
             yield _OWN + statement.text
             yield from found.rows()
             yield _DUMPS
@@ -91,7 +96,8 @@ def rewrite_for_rows(
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
             yield replacement
         else:
-            yield _rewrite_definition(statement.portable(), settings, partial)
+            sql = _rewrite_definition(statement.portable(), settings, partial)
+            yield dump_filter.if_present(statement, sql) if dump_filter else sql
 
 
 def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:

@@ -12,6 +12,10 @@ from matriarch.common.reasons import Reason
 
 _HEADER = re.compile(r"^-- (?:Data for )?Name: (.*); Type: ([A-Z ]+); Schema: (.*); Owner: (.*)$", re.MULTILINE)
 _IDENTIFIER = re.compile(r'"(?:[^"]|"")+"|[^\s".,();]+')
+_DISPENSABLE = (
+    "FK CONSTRAINT", "INDEX", "VIEW", "MATERIALIZED VIEW", "RULE", "TRIGGER", "EVENT TRIGGER", "FUNCTION", "PROCEDURE",
+    "PUBLICATION TABLE", "SECURITY LABEL",
+)  # fmt: skip
 _NEW_LARGE_OBJECT = re.compile(r"SELECT pg_catalog\.lo_create\('(\d+)'\);")
 
 
@@ -22,6 +26,11 @@ class DumpEntry:
     schema: str | None = None
     owner: str = ""
     of_schema: bool = False  # The entry is the schema itself, or its privileges or comment.
+
+    @property
+    def is_dispensable(self) -> bool:
+        """Whether it may be left out with an object that it depends on. It holds no rows and hides none."""
+        return self.kind in _DISPENSABLE
 
     def __str__(self) -> str:
         prefix = f"{self.schema}." if self.schema and not self.of_schema else ""
@@ -51,17 +60,20 @@ def read_statements(pieces: Iterable[bytes | memoryview]) -> Iterator[DumpStatem
     statements, entry = Statements(pieces), DumpEntry()
     for statement in statements:
         sql, outline = statement.portable().sql.decode(), statement.outline.decode()
-        for header in _HEADER.finditer(statement.comments.decode()):
-            entry = _entry(header)
+        entry = read_entry(statement.comments.decode()) or entry
         rows = statements.rows() if outline.startswith("COPY ") else None
         yield DumpStatement(entry, sql.strip(), outline, rows)
         for _ in rows or ():
             pass
 
 
-def _entry(header: re.Match[str]) -> DumpEntry:
+def read_entry(comments: str, *, strict: bool = True) -> DumpEntry | None:
+    """Return the entry that these comments begin, if any. `strict` refuses a name that makes them ambiguous."""
+    if not (headers := list(_HEADER.finditer(comments))):
+        return None
+    header = headers[-1]
     name, kind, schema, owner = header.groups()
-    if any(header[0].count(label) > 1 for label in ("; Type: ", "; Schema: ", "; Owner: ")):
+    if strict and any(header[0].count(label) > 1 for label in ("; Type: ", "; Schema: ", "; Owner: ")):
         raise Refused(
             f"Cannot tell which schema the object {name!r} belongs to. Restore as a superuser.", reason=Reason.BAD_SPEC
         )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from matriarch.backup.postgresql.owner.entries import DumpStatement
+from matriarch.postgres.providers import LeftOut
 
 # These describe the user's tables in catalogs of their own, which an owner cannot restore.
 NEED_SUPERUSER = {"timescaledb", "age", "citus"}
@@ -37,6 +38,7 @@ class RestoreScope:
     roles: frozenset[str]  # whose privileges the restoring role has
     other_owners: frozenset[tuple[str, str]]  # (schema, role) for the objects that stay in the restored schemas
     same_database: bool  # The backup is of this very database.
+    left_out: LeftOut = field(default_factory=LeftOut)
 
 
 def action_for(statement: DumpStatement, scope: RestoreScope) -> LoadAction:
@@ -71,13 +73,16 @@ def action_for(statement: DumpStatement, scope: RestoreScope) -> LoadAction:
         return LoadAction.SET_OWNER if entry.owner in scope.roles else LoadAction.REPORT_OWNER
     if entry.kind in _LAST:
         return LoadAction.TRY_LAST
-    return LoadAction.TRY if entry.kind in _OPTIONAL else LoadAction.RUN
+    may_depend = scope.left_out and (entry.is_dispensable or entry.kind == "COMMENT")
+    return LoadAction.TRY if entry.kind in _OPTIONAL or may_depend else LoadAction.RUN
 
 
 def _database_wide(statement: DumpStatement, scope: RestoreScope) -> LoadAction:
     entry = statement.entry
     if not entry.kind:  # Written by the backup, before pg_dump's output.
         return LoadAction.IGNORE if scope.same_database else LoadAction.TRY
+    if entry.kind == "EXTENSION" and entry.name in scope.left_out.extensions:
+        return LoadAction.REPORT_SKIPPED
     if entry.kind in ("EXTENSION", "CAST") or (entry.kind == "PUBLICATION" and entry.owner in scope.roles):
         return LoadAction.TRY
     return LoadAction.IGNORE if entry.kind in _ATTRIBUTES else LoadAction.REPORT_SKIPPED

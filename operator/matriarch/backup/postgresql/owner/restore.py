@@ -37,6 +37,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.result import RestoreResult
+from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
@@ -322,6 +323,7 @@ class SchemaRestore:
             existing_schemas=frozenset(schema.name for schema in existing),
             roles=frozenset(await self._names("SELECT rolname FROM pg_roles WHERE pg_has_role(oid, 'USAGE')")),
             other_owners=frozenset((o.schema, o.owner) for o in objects if not o.own),
+            left_out=self._task.left_out or LeftOut(),
             same_database=bool(own) and origin == (self._facts.system_identifier, self._name),
         )
         return scope, own

@@ -18,6 +18,7 @@ from matriarch.common.jsonclass import encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
+from matriarch.postgres.providers import LeftOut
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.names import new_id
@@ -63,6 +64,7 @@ async def _plan(
         trust_source=options.trust_source,
         amcheck=options.amcheck,
         jobs=options.jobs,
+        left_out=LeftOut(tuple(options.exclude_schema or ()), (), tuple(options.exclude_extension or ())) or None,
     )
     return store, task, opened
 
