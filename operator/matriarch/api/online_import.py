@@ -29,6 +29,9 @@ DEFAULT_WAL_CAP = "10Gi"
 _LEAST_WAL_CAP = "64Mi"
 
 Lines = Annotated[list[str], Field(json_schema_extra=LIST_ATOMIC)]
+ExcludedNames = Annotated[
+    list[Annotated[str, Field(min_length=1, max_length=255)]], Field(max_length=1000, json_schema_extra=LIST_SET)
+]
 
 
 class ImportSource(Model):
@@ -68,6 +71,17 @@ class ImportRollback(Model):
     """Defaults to 5432."""
 
 
+class ImportExclusions(Model):
+    """What the import leaves out. `status.findings` proposes entries. They cannot change once the copy has begun."""
+
+    schemas: ExcludedNames | None = None
+    """Schemas, with everything in them."""
+    tables: ExcludedNames | None = None
+    """Each is `schema.table`, or the name of a table in `public`."""
+    extensions: ExcludedNames | None = None
+    """Extensions, with their tables."""
+
+
 class ImportSpec(Model):
     """The two databases, and how far the import should go."""
 
@@ -78,11 +92,12 @@ class ImportSpec(Model):
     """`Checked` only lists obstacles. `Following` (default) copies the data and applies later changes. Then set
     `CutOver`, if necessary `RolledBack`, and at last `Finished`."""
     consent: bool | None = None
-    """Accepts what the check reports as needing consent, such as a replica identity for a table of the source."""
+    """Accepts what the check reports as needing consent, and definitions that two versions print differently."""
     offline: bool | None = None
     """For a source without logical replication. Writes stop for as long as the cut-over copies the data."""
     leave_behind: Annotated[list[SqlName], Field(max_length=100, json_schema_extra=LIST_SET)] | None = None
     """The other databases of a source cluster. They are not imported, and each must be listed to confirm that."""
+    exclude: ImportExclusions | None = None
     passwords: ImportPasswords | None = None
     rollback: ImportRollback | None = None
     max_retained_wal: Quantity | None = None
@@ -170,7 +185,7 @@ class ImportStatus(Status):
     roles_without_password: Lines | None = None
     """Roles that cannot log in to the target yet."""
     warnings: Lines | None = None
-    """Privileges and settings that were not copied."""
+    """How the logins' privileges and settings differ on the target, and what was left out."""
     observed_retry: str | None = None
     """The value of the annotation `matriarch.dev/retry` that the conditions refer to."""
 

@@ -32,6 +32,9 @@ class Config:
     rollback_host: str | None = None
     rollback_port: int | None = None
     leave_behind: tuple[str, ...] = ()
+    exclude_schemas: tuple[str, ...] = ()
+    exclude_tables: tuple[str, ...] = ()
+    exclude_extensions: tuple[str, ...] = ()
     passwords: dict[str, str] = field(default_factory=dict, repr=False)
     longest_drain: float = 3.0  # seconds for which poolers may wait for open transactions
 

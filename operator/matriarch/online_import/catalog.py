@@ -10,20 +10,47 @@ from matriarch.sql.server import Session
 from matriarch.sql.user_objects import USER_RELATION, USER_SCHEMA
 
 GUARD = "matriarch_import_guard"
-IMPORTED_SCHEMAS = f"(SELECT oid FROM pg_namespace n WHERE {USER_SCHEMA} AND n.nspname <> 'matriarch_import')"
+KEY_WATCH = "matriarch_import_keys"
+LEFT_OUT_SETTING = "matriarch.import_left_out"  # see scope.py
+LEFT_OUT_IDS = f"SELECT unnest(nullif(current_setting('{LEFT_OUT_SETTING}', true), '')::int8[])"
+
+
+def object_id(catalog_oid: str, oid: str) -> str:
+    return f"({catalog_oid}::int8 << 32 | {oid}::int8)"
+
+
+def kept(alias: str, catalog_oid: str = "tableoid", oid: str = "oid") -> str:
+    """Return an SQL condition: the object of this catalog row is not left out."""
+    return f"({object_id(f'{alias}.{catalog_oid}', f'{alias}.{oid}')} NOT IN ({LEFT_OUT_IDS}))"
+
+
+def type_name(oid: str) -> str:
+    """Return SQL for a type's name in the catalog. Its printed name depends on the version."""
+    return f"""(SELECT concat(nullif(nspname, 'pg_catalog') || '.', typname)
+                FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace WHERE t.oid = {oid})"""
+
+
+# OFFSET keeps the planner from eliminating a self-join (see sql/grants.py).
+IMPORTED_SCHEMAS = f"""(
+    SELECT oid FROM pg_namespace n WHERE {USER_SCHEMA} AND n.nspname <> 'matriarch_import' AND {kept("n")} OFFSET 0)"""
+FUNCTION_NAME = f"""format('%s.%s(%s)', (SELECT nspname FROM pg_namespace WHERE oid = pronamespace), proname,
+    array_to_string(ARRAY(SELECT {type_name("argument")} FROM unnest(proargtypes) argument), ','))"""
 
 
 def user_object(alias: str, namespace: str = "") -> str:
     """Return an SQL condition: this catalog row is the application's, and not PostgreSQL's or an extension's."""
     return (
         f"{alias}.oid >= 16384 AND ({alias}.tableoid, {alias}.oid) NOT IN (SELECT classid, objid FROM pg_depend "
-        "WHERE deptype = 'e' OR deptype = 'i' AND classid <> 'pg_class'::regclass)"
+        f"WHERE deptype = 'e' OR deptype = 'i' AND classid <> 'pg_class'::regclass) AND {kept(alias)}"
     ) + (f" AND {alias}.{namespace} IN {IMPORTED_SCHEMAS}" if namespace else "")
 
 
-IMPORTED_RELATION = f"{USER_RELATION} AND c.relnamespace IN {IMPORTED_SCHEMAS}"
+IMPORTED_RELATION = f"{USER_RELATION} AND c.relnamespace IN {IMPORTED_SCHEMAS} AND {kept('c')}"
 IMPORTED_TABLE = f"c.relkind IN ('r', 'p') AND {IMPORTED_RELATION}"
 STORES_ROWS = f"c.relkind = 'r' AND {IMPORTED_RELATION}"
+CONFIGURATION = f"c.oid IN (SELECT unnest(extconfig) FROM pg_extension) AND {kept('c')}"
+READABLE = "has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(c.relnamespace, 'USAGE')"
+CAN_GUARD = "has_table_privilege(c.oid, 'TRIGGER') AND has_table_privilege(c.oid, 'UPDATE, DELETE, TRUNCATE')"
 
 # The binary form of these types is the same in every version, and contains no OID.
 _BINARY_TYPES = (

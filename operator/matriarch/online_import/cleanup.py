@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from matriarch.online_import import guard
-from matriarch.online_import.catalog import read_tables
+from matriarch.online_import.identities import restore_identities
 from matriarch.online_import.replication import drop_publication, link_name
 from matriarch.online_import.settings import restore_login_defaults
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State, write_state
 from matriarch.sql.replication import drop_subscription
-
-_IDENTITIES = {"d": "DEFAULT", "n": "NOTHING", "f": "FULL"}
 
 
 async def clean_up(sides: Sequence[Side], state: State, timeout: float) -> None:
@@ -27,18 +25,9 @@ async def clean_up(sides: Sequence[Side], state: State, timeout: float) -> None:
     for side in sides:
         if side.name == state.live:
             await guard.reopen(side, read_only=side.name == "source" and state.source_read_only)
-        await _restore_replica_identities(side, state, timeout)
+        await restore_identities(side, state, timeout)
     for side in sides:
         if side.name == state.live:
             await guard.remove(side, timeout)
-            await side.session.execute("DROP SCHEMA matriarch_import CASCADE")
-
-
-async def _restore_replica_identities(side: Side, state: State, timeout: float) -> None:
-    rows = await side.session.fetch("SELECT schemaname, tablename FROM pg_publication_tables")
-    published = set(map(tuple, rows))  # Another publication's tables need their identity.
-    for table in await read_tables(side.session):
-        original = state.replica_identities.get(table.identifier, table.replica_identity)
-        if original != table.replica_identity and (table.schema, table.name) not in published:
-            statement = f"ALTER TABLE ONLY {table.identifier} REPLICA IDENTITY {_IDENTITIES.get(original, 'DEFAULT')}"
-            await side.alter_table(table.identifier, statement, timeout)
+            # This also drops the triggers on other roles' tables, so it must not wait long for a lock.
+            await side.alter_table("matriarch_import.state", "DROP SCHEMA matriarch_import CASCADE", timeout)

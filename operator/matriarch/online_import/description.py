@@ -1,7 +1,7 @@
 """Describe a database's schema from its catalogs, and compare two descriptions.
 
 Two major versions can print the same view or expression differently. Such pairs are recorded right after the copy, when
-both are known to come from one dump, and count as equal for as long as neither changes.
+both are known to come from one dump, and count as equal for as long as neither changes. Later pairs need consent.
 """
 
 from __future__ import annotations
@@ -9,18 +9,26 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
+from matriarch.common.cancellation import together
 from matriarch.online_import.catalog import (
+    CONFIGURATION,
+    FUNCTION_NAME,
     GUARD,
     IMPORTED_RELATION,
     IMPORTED_SCHEMAS,
     IMPORTED_TABLE,
+    KEY_WATCH,
+    READABLE,
+    kept,
     names,
+    type_name,
     user_object,
 )
 from matriarch.online_import.side import Side
-from matriarch.postgres.sql import literal
+from matriarch.online_import.state import ImportRun
+from matriarch.sql.catalog import Table, read_tables
 from matriarch.sql.rows import row_hash
 from matriarch.sql.server import Session
 
@@ -48,6 +56,10 @@ def _identity(alias: str) -> str:
     return f"(pg_identify_object({alias}.tableoid, {alias}.oid, 0)).identity"
 
 
+def _of_relations(catalog: str, column: str) -> str:
+    return f"relations c JOIN {catalog} o ON {column} = c.oid AND {kept('o')}"
+
+
 _RELATION = "c.oid::regclass"
 _COLUMN = f"{_RELATION} || '.' || attname"
 _ATTRIBUTES = "relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped"
@@ -58,7 +70,7 @@ _NAME = _identity("o")
 _EXACT = {
     "relation": (
         _RELATION,
-        """relkind, relrowsecurity, relforcerowsecurity, CASE relkind WHEN 'r' THEN (relpersistence, relreplident) END,
+        """relkind, relrowsecurity, relforcerowsecurity, CASE relkind WHEN 'r' THEN relpersistence END,
            array(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno)""",
         "relations c",
     ),
@@ -78,16 +90,16 @@ _EXACT = {
         "seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, seqcache, seqcycle",
         "relations c JOIN pg_sequence ON seqrelid = c.oid",
     ),
-    "owner or grants of function": (_NAME, _access("proowner", "proacl", "'f'"), _FUNCTIONS),
+    "owner or grants of function": (FUNCTION_NAME, _access("proowner", "proacl", "'f'"), _FUNCTIONS),
     "default privileges of": (
         f"concat_ws(' ', {_role('defaclrole')}, defaclnamespace::regnamespace, defaclobjtype)",
         _grants("defaclacl"),
-        "pg_default_acl",
+        f"pg_default_acl o WHERE {kept('o')}",
     ),
 }
 _VERSION_DEPENDENT = {
     "schema": ("nspname", _access("nspowner", "nspacl", "'n'"), f"pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}"),
-    "extension": ("extname", "extversion, extnamespace::regnamespace", "pg_extension"),
+    "extension": ("extname", "extversion, extnamespace::regnamespace", f"pg_extension o WHERE {kept('o')}"),
     "options of": (_RELATION, "reloptions", "relations c WHERE reloptions IS NOT NULL"),
     "partitioning of": (
         _RELATION,
@@ -102,28 +114,29 @@ _VERSION_DEPENDENT = {
     "constraint": (
         _NAME,
         "pg_get_constraintdef(o.oid)",
-        "relations c JOIN pg_constraint o ON conrelid = c.oid AND contype NOT IN ('n', 't') AND conparentid = 0",
+        f"{_of_relations('pg_constraint', 'conrelid')} AND contype NOT IN ('n', 't') AND conparentid = 0",
     ),
     "index": (
         "indexrelid::regclass",
-        "pg_get_indexdef(indexrelid), indisreplident",
-        "relations c JOIN pg_index ON indrelid = c.oid AND indisvalid",
+        "pg_get_indexdef(indexrelid), false",  # Stored hashes have a second field.
+        f"""relations c JOIN pg_index ON indrelid = c.oid AND indisvalid
+            JOIN pg_class o ON o.oid = indexrelid AND {kept("o")}""",
     ),
     "trigger": (
         _NAME,
         "pg_get_triggerdef(o.oid), tgenabled",
-        f"""relations c JOIN pg_trigger o ON tgrelid = c.oid AND NOT tgisinternal AND tgparentid = 0
+        f"""{_of_relations("pg_trigger", "tgrelid")} AND NOT tgisinternal AND tgparentid = 0
             AND tgname <> '{GUARD}'""",
     ),
-    "rule": (_NAME, "pg_get_ruledef(o.oid), ev_enabled", "relations c JOIN pg_rewrite o ON ev_class = c.oid"),
+    "rule": (_NAME, "pg_get_ruledef(o.oid), ev_enabled", _of_relations("pg_rewrite", "ev_class")),
     "policy": (
         _NAME,
         f"""polcmd, polpermissive, pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
             array(SELECT {_role("r")} FROM unnest(polroles) r ORDER BY 1)""",
-        "relations c JOIN pg_policy o ON polrelid = c.oid",
+        _of_relations("pg_policy", "polrelid"),
     ),
     "function": (
-        _NAME,
+        FUNCTION_NAME,
         """CASE prokind WHEN 'a' THEN (SELECT (aggtransfn, aggfinalfn, agginitval)::text FROM pg_aggregate
                                        WHERE aggfnoid = o.oid) ELSE pg_get_functiondef(o.oid) END""",
         _FUNCTIONS,
@@ -136,9 +149,17 @@ _VERSION_DEPENDENT = {
                   ORDER BY conname), {_access("typowner", "typacl", "'T'")}""",
         f"pg_type o WHERE {user_object('o', 'typnamespace')}",
     ),
-    "statistics": (_NAME, "pg_get_statisticsobjdef(o.oid)", "relations c JOIN pg_statistic_ext o ON stxrelid = c.oid"),
-    "operator": (_NAME, "oprcode", f"pg_operator o WHERE {user_object('o', 'oprnamespace')}"),
-    "cast": (_NAME, "castfunc::regprocedure, castcontext", f"pg_cast o WHERE {user_object('o')}"),
+    "statistics": (_NAME, "pg_get_statisticsobjdef(o.oid)", _of_relations("pg_statistic_ext", "stxrelid")),
+    "operator": (
+        f"format('%s.%s(%s,%s)', oprnamespace::regnamespace, oprname, {type_name('oprleft')}, {type_name('oprright')})",
+        "oprcode",
+        f"pg_operator o WHERE {user_object('o', 'oprnamespace')}",
+    ),
+    "cast": (
+        f"{type_name('castsource')} || ' to ' || {type_name('casttarget')}",
+        "castfunc::regprocedure, castcontext",
+        f"pg_cast o WHERE {user_object('o')}",
+    ),
     "collation": (
         _NAME,
         "to_jsonb(o) - '{oid,collnamespace,collowner,collversion}'::text[]",
@@ -154,14 +175,16 @@ _VERSION_DEPENDENT = {
     "event trigger": (
         _NAME,
         "evtevent, evtfoid::regproc, evtenabled, evttags",
-        f"pg_event_trigger o WHERE {user_object('o')}",
+        f"pg_event_trigger o WHERE {user_object('o')} AND evtname <> '{KEY_WATCH}'",
     ),
 }
 _DESCRIBE = f"""
     WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {IMPORTED_RELATION}
                        AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
 """ + " UNION ALL ".join(
-    f"""SELECT '{kind}', ({name})::text COLLATE "C", {row_hash(definition)}::text FROM {rows}"""
+    f"""SELECT '{kind}', ({name})::text COLLATE "C",
+               CASE WHEN $2 THEN concat_ws(' ', {definition}) COLLATE "C" ELSE {row_hash(definition)}::text END
+        FROM {rows}"""
     for kind, (name, definition, rows) in (_EXACT | _VERSION_DEPENDENT).items()
 )
 
@@ -173,10 +196,10 @@ _CATALOGS = """
     SELECT relname FROM pg_class c WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r'
     AND NOT relisshared AND has_table_privilege(oid, 'SELECT')
 """
-_EXTENSION_TABLES = """
-    SELECT c.oid::regclass::text, coalesce(extcondition[array_position(extconfig, c.oid)], '')
-    FROM pg_extension e JOIN pg_depend ON (refclassid, refobjid, deptype) = (e.tableoid, e.oid, 'e')
-    JOIN pg_class c ON (classid, objid) = (c.tableoid, c.oid) WHERE relkind = 'r' AND pg_relation_size(c.oid) > 0
+_EXTENSION_TABLES = f"""
+    CASE WHEN relkind = 'r' AND {kept("c")} AND NOT ({CONFIGURATION} AND {READABLE} AND NOT row_security_active(c.oid))
+              AND c.oid IN (SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND deptype = 'e')
+    THEN pg_relation_size(c.oid) > 0 END
 """
 # A table rewrite, a lifted guard or a changed publication can alter rows without replicating them.
 _TABLE_VERSIONS = f"""
@@ -189,11 +212,15 @@ _TABLE_VERSIONS = f"""
 _PLAIN_NAME = re.compile(r'"([a-z_][a-z0-9_]*)"')
 
 
-async def describe(side: Side, renamed_roles: Mapping[str, str]) -> Description:
+async def describe(side: Side, renamed_roles: Mapping[str, str], *, as_text: bool = False) -> Description:
     async with side.session.transaction():
         await side.session.execute("SET LOCAL quote_all_identifiers = on")  # Each version has other keywords.
-        rows = await side.session.fetch(_DESCRIBE, json.dumps(renamed_roles if side.name == "source" else {}))
+        rows = await side.session.fetch(_DESCRIBE, json.dumps(renamed_roles if side.name == "source" else {}), as_text)
     return {f"{kind}: " + _PLAIN_NAME.sub(r"\1", name): value for kind, name, value in rows if name}
+
+
+async def describe_both(run: ImportRun, *, as_text: bool = False) -> list[Description]:
+    return await together(*(describe(s, run.state.renamed_roles, as_text=as_text) for s in (run.source, run.target)))
 
 
 def digest(description: Description) -> str:
@@ -210,13 +237,32 @@ def equivalents(source: Description, target: Description) -> dict[str, list[str 
     }
 
 
+def fingerprints(*descriptions: Description) -> list[str]:
+    """Return a short hash of each printed definition. Those of two equal schemas show later which side has changed."""
+    return sorted({digest({key: each[key]})[:10] for each in descriptions for key in each if _is_printed(key)})
+
+
+def changed_on_both_sides(source: Description, target: Description, agreed: Iterable[str]) -> list[str]:
+    """Return the objects whose printed definitions differ, although one statement may have made both."""
+    known = set(agreed)
+    differing = (key for key in source.keys() & target.keys() if source[key] != target[key] and _is_printed(key))
+    return sorted(key for key in differing if known.isdisjoint(fingerprints({key: source[key]}, {key: target[key]})))
+
+
+def _is_printed(key: str) -> bool:
+    return (kind := key.partition(":")[0]) in _VERSION_DEPENDENT and kind not in ("schema", "extension")
+
+
 def differences(source: Description, target: Description, equivalent: Mapping[str, list[str | None]]) -> list[str]:
     found = []
     for key in sorted(source.keys() | target.keys()):
         pair = [source.get(key), target.get(key)]
-        if pair[0] != pair[1] and pair != equivalent.get(key):
-            how = "differs" if all(pair) else f"only on the {'source' if key in source else 'target'}"
-            found.append(f"{key.replace(':', '', 1)}: {how}")
+        if pair[0] == pair[1] or pair == equivalent.get(key):
+            continue
+        if not all(pair):
+            found.append(f"{key.replace(':', '', 1)}: only on the {'source' if key in source else 'target'}")
+        elif pair not in equivalent.values():  # 0.4.0 stored functions under other keys.
+            found.append(f"{key.replace(':', '', 1)}: differs")
     return found
 
 
@@ -233,18 +279,20 @@ async def unsupported_objects(session: Session) -> list[str]:
         else f"SELECT pg_describe_object(tableoid, oid, 0) FROM {catalog} o WHERE {user_object('o')}"
         for catalog in catalogs
     ]
-    queries.append("SELECT 'security label on ' || pg_describe_object(classoid, objoid, objsubid) FROM pg_seclabel")
+    queries.append(f"""SELECT 'security label on ' || pg_describe_object(classoid, objoid, objsubid)
+                       FROM pg_seclabel o WHERE {kept("o", "classoid", "objoid")}""")
     return await names(session, " UNION ALL ".join(f"({query} LIMIT 3)" for query in queries))
 
 
-async def extension_rows(session: Session) -> list[str]:
-    """Return the extensions' tables that have rows, other than those that the extension declares as its own."""
-    found = []
-    for table, condition in await session.fetch(_EXTENSION_TABLES):
-        readable = await session.fetchval(f"SELECT has_table_privilege({literal(table)}, 'SELECT')")
-        if not readable or await session.fetchval(f"SELECT EXISTS (SELECT FROM {table} {condition})"):
-            found.append(table)
-    return found
+async def extension_rows(session: Session) -> list[Table]:
+    """Return the extensions' tables that may have rows, except the configuration tables that can be copied."""
+    readable = f"SELECT {READABLE} AND NOT row_security_active(c.oid) FROM pg_class c WHERE oid = $1"
+    return [
+        table
+        for table in await read_tables(session, _EXTENSION_TABLES)
+        if not await session.fetchval(readable, table.oid)
+        or await session.fetchval(f"SELECT EXISTS (SELECT FROM {table.own_rows})")
+    ]
 
 
 async def catalog_version(session: Session) -> str:

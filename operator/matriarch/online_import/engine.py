@@ -16,9 +16,11 @@ from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.online_import import guard, initial_copy
-from matriarch.online_import.check import check, check_replication
+from matriarch.online_import import guard, initial_copy, scope
+from matriarch.online_import.checks.exclusions import provider_event_triggers
+from matriarch.online_import.checks.report import check, check_replication
 from matriarch.online_import.cleanup import clean_up
+from matriarch.online_import.logins import compare_logins
 from matriarch.online_import.model import (
     BUSY,
     CONSENT_REQUIRED,
@@ -35,12 +37,13 @@ from matriarch.online_import.model import (
     Verification,
 )
 from matriarch.online_import.replication import ReplicationLink, drop_slots, link_name, slot_usage
-from matriarch.online_import.roles import renamed_roles
+from matriarch.online_import.roles import copy_roles, renamed_roles
 from matriarch.online_import.side import DRIVER_ERRORS, Side, connect, explain
 from matriarch.online_import.state import ENDED, ImportRun, State, create_state, paired_state, read_state, write_state
 from matriarch.online_import.status import abandoned_changes, read_status
 from matriarch.online_import.switch import settle, switch
-from matriarch.online_import.verify import compare_schemas, timeline, verify
+from matriarch.online_import.verify import accept_definitions, compare_schemas, timeline, verify
+from matriarch.postgres.providers import LeftOut
 from matriarch.sql.server import NoDatabase, Server
 
 _SIDES: tuple[SideName, ...] = ("target", "source")
@@ -64,7 +67,10 @@ def _refuse_consent(text: str) -> None:
 
 
 class Importer:
-    """`confirm` receives what is about to happen. It returns to give consent, and raises otherwise."""
+    """`confirm` receives what is about to happen. It returns to give consent, and raises otherwise.
+
+    `confirm_definitions` does the same for definitions that print differently, and defaults to `confirm`.
+    """
 
     def __init__(
         self,
@@ -75,16 +81,20 @@ class Importer:
         tracker: ProgressTracker | None = None,
         router: Router | None = None,
         confirm: Callable[[str], None] | None = None,
+        confirm_definitions: Callable[[str], None] | None = None,
     ) -> None:
         self._servers = {"source": source, "target": target}
         self._options, self._tracker = options or Options(), tracker or ProgressTracker()
         self._router, self._confirm = router, confirm or _refuse_consent
+        self._confirm_definitions = confirm_definitions or self._confirm
 
     async def check(self) -> CheckReport:
         async with self._both(lock=False) as (source, target, state):
             if state and state.live == "target":
                 raise _wrong_phase("check", state.phase)
-            return await check(source, target, self._options_for(state), state)
+            planned = state if state and state.phase not in ENDED else await self._new_state(source, target, state)
+            self._require_same_exclusions(planned)
+            return await check(self._run(source, target, planned), state)
 
     async def start(self) -> ImportStatus:
         """Copy the database, or continue an interrupted copy. Return once the target follows."""
@@ -92,6 +102,10 @@ class Importer:
         try:
             async with self._both() as (source, target, state):
                 return await self._start(source, target, state)
+        except (Refused, Unavailable) as error:
+            if error.reason not in (BUSY, WRONG_PHASE):
+                await self._record_failure(error)
+            raise
         finally:
             watcher.cancel()
             await asyncio.wait([watcher])
@@ -106,18 +120,30 @@ class Importer:
         async with self._settled("verify", Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER) as run:
             if run.state.phase == Phase.CUT_OVER and not run.state.rollback:
                 raise Refused("The source does not follow the target, so they cannot be compared.", reason=NO_ROLLBACK)
-            return await verify(run)
+            with contextlib.suppress(Refused):  # Without consent, they count as differences.
+                await accept_definitions(run, self._confirm_definitions)
+            result = await verify(run)
+            if run.state.phase == Phase.FOLLOWING:  # A dump of one schema would have triggers without their function.
+                with contextlib.suppress(Refused):
+                    await guard.remove(run.source, timeout=1)
+            return result
 
     async def cutover(self) -> ImportStatus:
         async with self._recovering(), self._settled("cut over", Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER) as run:
             state = run.state
             if state.phase != Phase.CUT_OVER:
+                self._require_same_exclusions(state)
                 findings = await check_replication(run.source, run.target, run.options, state)
                 no_way_back = [str(finding) for finding in findings if finding.reason == NO_ROLLBACK]
                 if no_way_back and state.rollback and run.options.rollback:
                     raise Refused(f"{no_way_back[0]} To cut over anyway, pass --no-rollback.", reason=NO_ROLLBACK)
                 outage = ["Writes stop until the database has been copied and compared."] if state.offline else []
-                self._confirm(" ".join(["The source will be closed.", guard.CLOSING, *outage, *no_way_back]))
+                await accept_definitions(run, self._confirm_definitions)
+                await copy_roles(run)
+                state.warnings += map(str, await compare_logins(run))
+                await run.save()
+                closing = " ".join(["The source will be closed.", guard.CLOSING, *outage, *no_way_back])
+                self._confirm("\n".join([*state.warnings, closing]))
                 state.rollback = not no_way_back
                 await switch(run)
             if state.rollback:
@@ -131,6 +157,7 @@ class Importer:
                 if not run.state.rollback:
                     message = "The source has not received the writes since the cut-over. A rollback would lose them."
                     raise Refused(message, reason=NO_ROLLBACK)
+                await accept_definitions(run, self._confirm_definitions)
                 self._confirm(f"The target will be closed, and the source reopened. {guard.CLOSING}")
                 await switch(run)
             return await read_status(run)
@@ -172,6 +199,20 @@ class Importer:
             with contextlib.suppress(MatriarchError):  # The copy meets the same error, and reports it.
                 await self.enforce_wal_cap()
 
+    async def _record_failure(self, error: MatriarchError) -> None:
+        """Use a new connection. If that fails too, the status reports an interruption."""
+        with contextlib.suppress(MatriarchError):
+            async with self._one("target") as target:
+                await target.lock()
+                if (state := await read_state(target)) and state.phase == Phase.COPYING:
+                    await write_state(target, replace(state, failure=str(error)))
+
+    def _require_same_exclusions(self, state: State) -> None:
+        given = self._options.left_out
+        if given is not None and given.arguments != state.left_out.arguments:
+            message = f"To change what is left out, cancel this import. It has {state.left_out or 'no exclusions'}"
+            raise Refused(message, reason=WRONG_PHASE)
+
     async def _start(self, source: Side, target: Side, state: State | None) -> ImportStatus:
         if state and (state.live == "target" or state.phase == Phase.ROLLED_BACK):
             raise _wrong_phase("start", state.phase)
@@ -181,14 +222,16 @@ class Importer:
         elif self._options.offline and not state.offline:
             raise Refused("This import was started online. Run `cancel` before an offline copy.", reason=WRONG_PHASE)
         else:
+            self._require_same_exclusions(state)
+            state.failure = ""
             await settle(run := self._run(source, target, state))
             if state.phase != Phase.COPYING:
                 if not (problem := await _reason_to_copy_again(run)):
                     return await read_status(run)
                 self._confirm(f"{problem} The copy in the target will be dropped and made again.")
             if state.phase != Phase.COPYING or not await initial_copy.can_resume(run):
-                await self._require_check(source, target, state)
                 state.phase = Phase.COPYING
+                await self._require_check(run, state)
                 await initial_copy.copy_from_start(run)
         await initial_copy.complete_copy(run)
         run.state.phase = Phase.COPIED if run.state.offline else Phase.FOLLOWING
@@ -199,20 +242,28 @@ class Importer:
             await ReplicationLink(run, "source").drain()
         return await read_status(run)
 
-    async def _begin(self, source: Side, target: Side, earlier: State | None) -> ImportRun:
-        if earlier and await read_state(source):
-            raise Refused("The last import is not cleaned up. Run `cancel` again.", reason=WRONG_PHASE)
-        report = await self._require_check(source, target, earlier)
-        state = State(
+    async def _new_state(self, source: Side, target: Side, earlier: State | None) -> State:
+        for side in (source, target):
+            await scope.leave_out(side, LeftOut())
+        return State(
             id=secrets.token_hex(6),
             source_identity=source.identity,
             offline=self._options_for(earlier).offline,
-            rollback=report.rollback_available,
+            rollback=False,
+            left_out=self._options.left_out or LeftOut(),
+            provider_triggers=await provider_event_triggers(source),
             source_read_only=await source.has_setting("default_transaction_read_only=(on|t|y|1)"),
             renamed_roles=await renamed_roles(source, target, self._options.owner),
             created_roles=earlier.created_roles if earlier else [],
             copied=earlier.copied if earlier else {},
         )
+
+    async def _begin(self, source: Side, target: Side, earlier: State | None) -> ImportRun:
+        if earlier and await read_state(source):
+            raise Refused("The last import is not cleaned up. Run `cancel` again.", reason=WRONG_PHASE)
+        state = await self._new_state(source, target, earlier)
+        run = self._run(source, target, state)
+        state.rollback = (await self._require_check(run, earlier)).rollback_available
         if earlier:
             if earlier.schema_digest:
                 self._confirm("The target has the copy of an earlier import, which will be dropped.")
@@ -220,16 +271,17 @@ class Importer:
         await (write_state if earlier else create_state)(target, state)
         await guard.end_sessions(target)
         await create_state(source, state)
-        return self._run(source, target, state)
+        return run
 
-    async def _require_check(self, source: Side, target: Side, state: State | None) -> CheckReport:
+    async def _require_check(self, run: ImportRun, earlier: State | None) -> CheckReport:
         self._tracker.step("check")
-        report = await check(source, target, self._options_for(state), state)
+        report = await check(run, earlier)
         if report.obstacles:
-            raise Refused(f"The import cannot start. {' '.join(map(str, report.obstacles))}", reason=OBSTACLES)
+            raise Refused(f"The import cannot start. {report.refusal}", reason=OBSTACLES)
+        run.state.omissions = [str(finding) for finding in report.findings if finding.reason == "LeftOut"]
         self._tracker.warnings[:] = [str(finding) for finding in report.findings if finding.severity == "warning"]
         if consents := [str(finding) for finding in report.findings if finding.severity == "consent"]:
-            self._confirm(" ".join(consents))
+            self._confirm("\n".join(consents))
         return report
 
     async def _end(self, phase: Phase) -> ImportStatus:
@@ -251,6 +303,7 @@ class Importer:
                 if errors or phase == Phase.FINISHED:
                     raise next(iter(errors.values()), _wrong_phase("finish", Phase.NOT_STARTED))
                 return ImportStatus(phase=Phase.NOT_STARTED)
+            await _apply_scope(state, *sides.values())
             warnings: tuple[str, ...] = ()
             if len(states) == 2 and state.phase not in ENDED:
                 await settle(run := self._run(sides["source"], sides["target"], state))
@@ -288,16 +341,22 @@ class Importer:
 
     @asynccontextmanager
     async def _one(self, name: SideName) -> AsyncIterator[Side]:
+        side = None
         try:
             side = await connect(name, self._servers[name])
-            try:
-                if side.standby:
-                    raise Unavailable(f"The {name} is a standby. Connect to the primary.", reason=Reason.SOURCE_CHANGED)
-                yield side
-            finally:
+            if side.standby:
+                raise Unavailable(f"The {name} is a standby. Connect to the primary.", reason=Reason.SOURCE_CHANGED)
+            yield side
+        except (Unavailable, *DRIVER_ERRORS) as error:
+            explained = error if isinstance(error, Unavailable) else explain(error)
+            if name == "target" and isinstance(explained, Unavailable) and (not side or side.session.is_closed()):
+                raise Unavailable(str(explained), reason=Reason.TARGET_UNAVAILABLE) from error
+            if explained is error:
+                raise
+            raise explained from error
+        finally:
+            if side:
                 side.session.terminate()
-        except DRIVER_ERRORS as error:
-            raise explain(error) from error
 
     @asynccontextmanager
     async def _both(self, *, lock: bool = True) -> AsyncIterator[tuple[Side, Side, State | None]]:
@@ -306,7 +365,9 @@ class Importer:
             if lock:
                 await target.lock()
                 await source.lock()
-            yield source, target, paired_state(await read_state(source), await read_state(target), source.identity)
+            state = paired_state(await read_state(source), await read_state(target), source.identity)
+            await _apply_scope(state, source, target)
+            yield source, target, state
 
     @asynccontextmanager
     async def _settled(self, action: str, *phases: Phase) -> AsyncIterator[ImportRun]:
@@ -332,6 +393,12 @@ class Importer:
                 if self._router:
                     await self._router.resume()
             raise
+
+
+async def _apply_scope(state: State | None, *sides: Side) -> None:
+    if state and (state.left_out or state.provider_triggers):
+        for side in sides:
+            await scope.leave_out(side, state.left_out, state.provider_triggers)
 
 
 def _require_can_end(state: State, phase: Phase) -> None:

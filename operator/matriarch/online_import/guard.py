@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager
 import asyncpg
 
 from matriarch.common.errors import Refused
-from matriarch.online_import.catalog import GUARD, IMPORTED_TABLE
+from matriarch.online_import.catalog import CAN_GUARD, GUARD, IMPORTED_TABLE
 from matriarch.online_import.model import FAILED
 from matriarch.online_import.side import APPLICATION, BYPASS_SETTING, LOCK_CLASS, Side
 from matriarch.postgres.sql import quote
@@ -46,9 +46,11 @@ CREATE = f"""
         RETURN NULL;
     END $$
 """
+# On another role's table, the login can at most create the trigger. Only an owner can alter or drop it.
 _TRIGGERS = f"""
-    SELECT c.oid::regclass::text, t.tgenabled::text FROM pg_class c
-    LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgname = '{GUARD}' WHERE {IMPORTED_TABLE} ORDER BY c.oid
+    SELECT c.oid::regclass::text, t.tgenabled::text, pg_has_role(relowner, 'USAGE') FROM pg_class c
+    LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgname = '{GUARD}'
+    WHERE {IMPORTED_TABLE} AND (pg_has_role(relowner, 'USAGE') OR {CAN_GUARD} OR $1) ORDER BY c.oid
 """
 _CLIENTS = f"""
     FROM pg_stat_activity a JOIN pg_roles r ON r.oid = usesysid
@@ -60,7 +62,11 @@ _LONGEST_HOLD = 0.8  # seconds
 
 
 async def unguarded_tables(side: Side) -> list[str]:
-    return [table for table, enabled in await side.session.fetch(_TRIGGERS) if enabled is None]
+    return [table for table, enabled, _ in await _triggers(side) if enabled is None]
+
+
+async def _triggers(side: Side) -> list[asyncpg.Record]:
+    return await side.session.fetch(_TRIGGERS, side.name == "target")
 
 
 def trigger_sql(table: str) -> str:
@@ -72,16 +78,16 @@ def trigger_sql(table: str) -> str:
 
 async def install(side: Side, timeout: float) -> None:
     """Guard every table, also against sessions with `session_replication_role = replica`."""
-    for table, enabled in await side.session.fetch(_TRIGGERS):
-        if enabled != "A":
-            create = trigger_sql(table) if enabled is None else ""
-            statement = f"{create}ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {GUARD}"
+    for table, enabled, owned in await _triggers(side):
+        statement = trigger_sql(table) if enabled is None else ""
+        statement += f"ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {GUARD}" if owned and enabled != "A" else ""
+        if statement:
             await side.alter_table(table, statement, timeout, blocks_reads=False)
 
 
 async def remove(side: Side, timeout: float) -> None:
-    for table, enabled in await side.session.fetch(_TRIGGERS):
-        if enabled is not None:
+    for table, enabled, owned in await _triggers(side):
+        if owned and enabled is not None:
             await side.alter_table(table, f"DROP TRIGGER {GUARD} ON {table}", timeout)
 
 
@@ -154,6 +160,8 @@ async def confirm_closed(side: Side) -> None:
             raise side.blocked_by(pid for _, pid in running)
         await asyncio.sleep(0.005)
         running &= set(map(tuple, await side.session.fetch(query)))
-    writable = [table for table, enabled in await side.session.fetch(_TRIGGERS) if enabled != "A"]
+    writable = [
+        table for table, enabled, owned in await _triggers(side) if enabled != "A" and (owned or enabled != "O")
+    ]
     if writable or not await is_closed(side):
         raise Refused(f"The {side.name} still accepts writes to {', '.join(writable) or 'its tables'}.", reason=FAILED)

@@ -18,19 +18,21 @@ from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.online_import import description, schema
+from matriarch.online_import import description, identities, paused_tables, schema, scope
 from matriarch.online_import.catalog import ImportedTable, names, read_tables
+from matriarch.online_import.dump import dump_schema
+from matriarch.online_import.logins import compare_logins
 from matriarch.online_import.model import DIFFERS
 from matriarch.online_import.replication import ReplicationLink, create_slot, slot_lost, slot_usage
 from matriarch.online_import.roles import copy_roles
+from matriarch.online_import.side import BEGIN_SNAPSHOT
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.application import adopt_sql, application_settings
 from matriarch.sql.copy import copy_rows
+from matriarch.sql.keys import read_foreign_keys
 from matriarch.sql.replication import drop_subscription
 from matriarch.sql.server import Session
-
-BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
 _JOBS = 3
 _UNFINISHED = "SELECT name FROM matriarch_import.tables WHERE NOT copied"
@@ -44,7 +46,18 @@ async def can_resume(run: ImportRun) -> bool:
         and await run.target.session.fetchval("SELECT bool_or(copied AND size > 0) FROM matriarch_import.tables")
         and state.schema_digest == description.digest(await description.describe(run.source, state.renamed_roles))
         and (state.sync_slots or await run.source.session.fetchval(_FREE_SLOTS) > 0)
+        and await _can_synchronize(run)
     )
+
+
+async def _can_synchronize(run: ImportRun) -> bool:
+    """The tables of the pause stay at the lost snapshot, so a foreign key between them and others might not hold."""
+    paused, unfinished = set(run.state.paused_tables), await names(run.target.session, _UNFINISHED)
+    if not (paused and unfinished):
+        return True
+    keys = await read_foreign_keys(run.source.session, "true")
+    is_linked = any((key.child.identifier in paused) != (key.parent.identifier in paused) for key in keys)
+    return paused.isdisjoint(unfinished) and not is_linked
 
 
 async def copy_from_start(run: ImportRun) -> None:
@@ -61,13 +74,18 @@ async def copy_from_start(run: ImportRun) -> None:
         await link.publish([])
         await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
         await drop_subscription(target.session, link.name)
-        await _set_replica_identities(run, tables)
-        await link.publish(table.identifier for table in tables)
+        state.paused_tables = [t.identifier for t in tables if await paused_tables.reason_to_pause(source, t)]
+        await identities.set_identities(run, source, run.options.timeout)
+        await link.publish(table.identifier for table in tables if state.replicates(table))
+        await identities.watch_keys(source)
     digest = description.digest(await description.describe(source, state.renamed_roles))
     async with _snapshot(run, link.name) as snapshot:
-        sections = await together(*(schema.dump_section(run, name, snapshot) for name in ("pre-data", "post-data")))
+        await schema.create_tables(run, *await dump_schema(run, f"--snapshot={snapshot}"))
+        await scope.leave_out(target, state.left_out)
+        # The application's rows may need an extension's configuration, such as a reference system of PostGIS.
+        configuration = [rows for rows in await paused_tables.read_paused(run) if rows.extension]
+        await paused_tables.copy_paused(run, configuration, is_final=False)
         async with target.session.transaction():
-            await schema.create_tables(run, *sections)
             await target.session.executemany(
                 "INSERT INTO matriarch_import.tables VALUES ($1, $2, $3, false)",
                 [(table.identifier, table.size, table.estimated_rows or 0) for table in tables],
@@ -75,7 +93,7 @@ async def copy_from_start(run: ImportRun) -> None:
             state.schema_digest, state.copy_started = digest, time.time()
             await write_state(target, state)
         run.tracker.step("copy", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
-        pending = iter(tables)
+        pending = iter(sorted(tables, key=state.replicates))  # An interrupted copy can finish only replicated tables.
         # The search path stays empty, as it is for the apply worker.
         setup = adopt_sql((await application_settings(target.session)).for_rows() | {"search_path": ""})
         await together(*(_copy_tables(run, pending, snapshot, setup) for _ in tables[:_JOBS]))
@@ -87,11 +105,12 @@ async def complete_copy(run: ImportRun) -> None:
     run.tracker.step("indexes")
     await schema.run_pending(run, "index")
     await schema.run_pending(run, "identity")
+    await identities.set_identities(run, run.target, run.options.timeout)
     if unfinished := await names(run.target.session, _UNFINISHED):
         await _synchronize(run, link, unfinished)
     run.tracker.step("constraints")
     await schema.run_pending(run, "other")
-    ours, theirs = await together(*(description.describe(s, state.renamed_roles) for s in (run.source, run.target)))
+    ours, theirs = await description.describe_both(run)
     if description.digest(ours) != state.schema_digest:
         raise Unavailable(
             "The source's schema changed during the copy. Hold migrations, and run `start` again.",
@@ -100,22 +119,14 @@ async def complete_copy(run: ImportRun) -> None:
     state.equivalent = description.equivalents(ours, theirs)
     if found := description.differences(ours, theirs, state.equivalent):
         raise Refused(f"The copy's schema is not the source's: {format_names(found)}.", reason=DIFFERS)
+    state.agreed = description.fingerprints(ours, theirs) if run.source.major != run.target.major else None
+    state.warnings += map(str, await compare_logins(run))
     run.tracker.step("materialized views")
     await schema.refresh_views(run)
     if not state.offline:
         if not await link.subscription_oid():
             await link.subscribe()
         await link.enable()
-
-
-async def _set_replica_identities(run: ImportRun, tables: Sequence[ImportedTable]) -> None:
-    keyless = [table for table in tables if table.needs_identity]
-    run.state.replica_identities = {t.identifier: t.replica_identity for t in keyless} | run.state.replica_identities
-    await run.save()
-    for table in keyless:
-        identity = f"USING INDEX {quote(table.unique_index)}" if table.unique_index else "FULL"
-        statement = f"ALTER TABLE ONLY {table.identifier} REPLICA IDENTITY {identity}"
-        await run.source.alter_table(table.identifier, statement, run.options.timeout)
 
 
 @asynccontextmanager
@@ -173,7 +184,7 @@ async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: Im
 async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequence[str]) -> None:
     """Let the subscription copy the unfinished tables. It ignores their changes until it has taken its own snapshot."""
     session = run.target.session
-    tables = set(await names(session, "SELECT name FROM matriarch_import.tables"))
+    tables = set(await names(session, "SELECT name FROM matriarch_import.tables")) - set(run.state.paused_tables)
     run.tracker.step("copy", tables_total=len(tables))
     if not await link.subscription_oid():
         await link.publish(tables.difference(unfinished))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Literal, Protocol
+
+from matriarch.postgres.providers import LeftOut
 
 SideName = Literal["source", "target"]
 
@@ -38,6 +40,7 @@ class Phase(StrEnum):
 class Options:
     offline: bool = False  # Use no replication. The cut-over closes the source for as long as a copy takes.
     rollback: bool = True  # Replicate back after the cut-over, if the source can subscribe.
+    left_out: LeftOut | None = None  # Defaults to what a running import was started with.
     # The libpq connection strings with which each server reaches the other. They default to this process's own.
     source_conninfo: str | None = field(default=None, repr=False)
     target_conninfo: str | None = field(default=None, repr=False)
@@ -72,6 +75,11 @@ class Finding:
         return f"{self.message} {self.fix}".strip()
 
 
+def about(finding: Finding, objects: Sequence[object]) -> list[Finding]:
+    """Return the finding with the objects' names, or nothing if there are none."""
+    return [replace(finding, message=f"{finding.message}: {', '.join(map(str, objects))}.")] if objects else []
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckReport:
     source_version: int
@@ -81,10 +89,15 @@ class CheckReport:
     findings: tuple[Finding, ...]
     rollback_available: bool
     closing: str  # how the cut-over will close the source
+    proposed_options: tuple[str, ...] = ()  # the arguments that leave out a provider's objects
 
     @property
     def obstacles(self) -> list[Finding]:
         return [finding for finding in self.findings if finding.severity == "obstacle"]
+
+    @property
+    def refusal(self) -> str:
+        return " ".join(map(str, (*self.obstacles, *(f for f in self.findings if f.reason == "ProviderObjects"))))
 
 
 @dataclass(frozen=True, slots=True)

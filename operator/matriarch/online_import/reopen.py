@@ -4,7 +4,7 @@ It is stored in the database, so a restored backup has it too. Replication does 
 closed side are therefore behind its rows.
 """
 
-from matriarch.online_import.catalog import IMPORTED_RELATION
+from matriarch.online_import.catalog import IMPORTED_RELATION, READABLE
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.sql.sequences import FED_COLUMNS
 
@@ -42,7 +42,8 @@ CREATE = f"""
             EXECUTE format('DROP PUBLICATION %I', link);
         END LOOP;
         FOR counter IN SELECT c.oid::regclass AS name, s.* FROM pg_sequence s JOIN pg_class c ON c.oid = seqrelid
-                       WHERE {IMPORTED_RELATION} AND pg_sequence_last_value('matriarch_import.closed') = 1 LOOP
+                       WHERE {IMPORTED_RELATION} AND pg_sequence_last_value('matriarch_import.closed') = 1
+                       AND {READABLE} AND has_table_privilege(c.oid, 'UPDATE') LOOP
             FOR fed IN
                 SELECT attrelid::regclass AS relation, attname FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
                 WHERE typcategory = 'N' AND (attrelid, attnum) IN (

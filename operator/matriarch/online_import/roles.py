@@ -15,32 +15,40 @@ import asyncpg
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.backup.postgresql.logical.properties import read_properties
 from matriarch.common.error_text import safe_error_text
-from matriarch.online_import.catalog import IMPORTED_RELATION, IMPORTED_SCHEMAS, names, relations, user_object
-from matriarch.online_import.guard import ROUTE_SETTING
+from matriarch.online_import.catalog import IMPORTED_RELATION, IMPORTED_SCHEMAS, kept, names, relations, user_object
+from matriarch.online_import.settings import is_closing_setting
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
+from matriarch.postgres.providers import PROVIDER_ROLE
 from matriarch.postgres.role_settings import parameter_name
 from matriarch.postgres.scram import verifier
 from matriarch.postgres.sql import quote
 from matriarch.sql import roles as server_roles
-from matriarch.sql.roles import Role, StoredSetting, read_stored_settings
+from matriarch.sql.grants import ON_DATABASES, ON_RELATIONS, read_grants
+from matriarch.sql.roles import Membership, Role, StoredSetting, read_stored_settings
 
-_SERVICE_ROLE = re.compile(
-    r"rds(_|\w*admin$)|cloudsql|alloydb|azure(_|su$)|neon_|supabase_|matriarch_|import_by_matriarch$"
-)
-_SAFE_GROUPS = {"pg_read_all_data", "pg_write_all_data", "pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
-_WITHHELD = {"SUPERUSER", "CREATEROLE", "CREATEDB", "REPLICATION"}
-# pg_shdepend omits the bootstrap superuser, so owners come from the catalogs.
+_OPERATOR_ROLE = re.compile(r"matriarch_|import_by_matriarch$")
+_DATA_GROUPS = {"pg_read_all_data", "pg_write_all_data"}
+_SAFE_GROUPS = {*_DATA_GROUPS, "pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
+# pg_shdepend omits the bootstrap superuser (OID 10), so owners and its grants come from the catalogs.
 _ROLES_IN_USE = f"""
     WITH owners AS (
         SELECT relowner FROM pg_class c WHERE {IMPORTED_RELATION} AND relkind NOT IN ('i', 'c')
         UNION SELECT proowner FROM pg_proc o WHERE {user_object("o", "pronamespace")}
         UNION SELECT typowner FROM pg_type o WHERE {user_object("o", "typnamespace")}
         UNION SELECT nspowner FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS} AND nspname <> 'public'
-        UNION SELECT defaclrole FROM pg_default_acl
+        UNION SELECT defaclrole FROM pg_default_acl o WHERE {kept("o")}
         UNION SELECT datdba FROM pg_database WHERE datname = current_database())
-    SELECT ARRAY(TABLE owners), ARRAY(TABLE owners UNION SELECT refobjid FROM pg_shdepend
-                                      JOIN pg_database d ON d.oid = dbid WHERE datname = current_database())
+    SELECT ARRAY(TABLE owners), ARRAY(
+        TABLE owners
+        UNION SELECT refobjid FROM pg_shdepend o JOIN pg_database d ON d.oid = dbid
+              WHERE datname = current_database() AND {kept("o", "classid", "objid")}
+        UNION SELECT 10 FROM pg_policy WHERE 10 = ANY (polroles)
+        UNION SELECT 10 FROM (SELECT relacl FROM pg_class WHERE relowner <> 10
+                              UNION ALL SELECT proacl FROM pg_proc WHERE proowner <> 10
+                              UNION ALL SELECT nspacl FROM pg_namespace WHERE nspowner <> 10
+                              UNION ALL SELECT defaclacl FROM pg_default_acl) lists (acl), unnest(acl) item
+              WHERE btrim(split_part(item::text, '=', 1), '"') = pg_get_userbyid(10))
 """
 
 
@@ -54,8 +62,21 @@ class ServerRole(Role):
         return self.superuser or "BYPASSRLS" in self.attributes
 
     @property
+    def usable_groups(self) -> dict[str, Membership]:
+        return {name: each for name, each in self.groups.items() if each.inherit or each.set}
+
+    @property
+    def is_service(self) -> bool:
+        return bool(PROVIDER_ROLE.match(self.name) or _OPERATOR_ROLE.match(self.name))
+
+    @property
     def of_provider(self) -> bool:
-        return bool(_SERVICE_ROLE.match(self.name)) or (self.superuser and not self.owns)
+        return self.is_service or (self.superuser and not self.owns)
+
+    @property
+    def is_plain_group(self) -> bool:
+        """Whether it looks as an import creates a provider's role, and not like that of the target's own provider."""
+        return self.attributes <= {"INHERIT"} and self.groups.keys() <= _SAFE_GROUPS
 
 
 async def read_roles(side: Side) -> dict[str, ServerRole]:
@@ -76,11 +97,35 @@ async def renamed_roles(source: Side, target: Side, owner: str | None) -> dict[s
     return dict.fromkeys([source.owner] if source.superuser else [source.owner, source.login], owner)
 
 
+async def used_roles(run: ImportRun, on_source: dict[str, ServerRole]) -> dict[str, ServerRole]:
+    """Return the roles that the database uses, with their members and the groups of all these."""
+    session = run.source.session
+    used = {run.source.login, *run.options.passwords, *_DATA_GROUPS}
+    used |= {grant.grantee or "" for grant in await read_grants(session, ON_DATABASES, "datname = current_database()")}
+    used |= {setting.role for setting in await read_stored_settings(session, [run.source.database])}
+    is_public = bool(await read_grants(session, ON_RELATIONS, f"grantee = 0 AND {IMPORTED_RELATION}"))
+    for name, role in on_source.items():
+        if role.referenced or (not role.of_provider and (is_public or role.groups.keys() & _SAFE_GROUPS)):
+            used.add(name)
+    members = _reachable(used, [(group, name) for name, role in on_source.items() for group in role.usable_groups])
+    used = {name for name, role in on_source.items() if name in members and not role.of_provider}
+    used = _reachable(used, [(name, group) for name, role in on_source.items() for group in role.usable_groups])
+    return {name: role for name, role in on_source.items() if role.referenced or name in used}
+
+
+def _reachable(start: set[str], edges: list[tuple[str, str]]) -> set[str]:
+    while more := {end for begin, end in edges if begin in start} - start:
+        start = start | more
+    return start
+
+
 async def copy_roles(run: ImportRun) -> None:
     """Create missing roles and update those created earlier. What the target refuses becomes a warning."""
     source, target, state = run.source, run.target, run.state
     on_source = await read_roles(source)
-    roles = {name: role for name, role in on_source.items() if role.referenced or not role.of_provider}
+    roles = await used_roles(run, on_source) | {
+        name: on_source[name] for name in on_source.keys() & state.created_roles
+    }
     existing, passwords = await read_roles(target), await _verifiers(run)
     state.warnings = []
     if await target.session.fetchval("SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user"):
@@ -98,22 +143,34 @@ async def copy_roles(run: ImportRun) -> None:
     existing = await read_roles(target)
     if missing := sorted(roles.keys() - existing.keys() - state.renamed_roles.keys()):
         state.warnings.append(f"The target's login cannot create these roles: {format_names(missing)}.")
-    logins = {name for name, role in existing.items() if role.login}
-    if omitted := [name for name, role in on_source.items() if role.superuser and role.login and name not in logins]:
-        state.warnings.append(f"These superusers of the source have no login on the target: {format_names(omitted)}.")
-    if reduced := [role.name for role in created if role.attributes & _WITHHELD]:
-        state.warnings.append(
-            f"Created without SUPERUSER, CREATEROLE, CREATEDB or REPLICATION: {format_names(reduced)}."
-        )
-    known = passwords.keys() | (await _stored_verifiers(target)).keys()
-    state.roles_without_password = [r.name for r in created if r.login and not r.of_provider and r.name not in known]
-    roles = {name: role for name, role in roles.items() if not role.of_provider}
-    await _compare_row_security(run, roles, existing)
+    own = {name: role for name, role in roles.items() if not role.of_provider}
+    await _find_missing_passwords(run, own, existing, passwords)
+    await _compare_row_security(run, own, existing)
+    # Logins may have their ordinary privileges through a provider's role, which arrives without its powers.
+    harmless = {*state.created_roles, *state.renamed_roles, *(n for n, role in existing.items() if role.is_plain_group)}
+    roles = own | {name: role for name, role in roles.items() if name in harmless and not _OPERATOR_ROLE.match(name)}
     ordinary = {name: role for name, role in existing.items() if not role.superuser}
     await _copy_memberships(run, roles, ordinary)
     counterparts = {name: {name, state.renamed_roles.get(name, name)} & ordinary.keys() for name in roles}
     await _copy_database_grants(run, counterparts)
-    await _copy_settings(run, counterparts)
+    await _copy_settings(run, {name: counterparts[name] for name in own})
+
+
+async def _find_missing_passwords(
+    run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole], passwords: dict[str, str]
+) -> None:
+    state, target = run.state, run.target
+    logins = {
+        each for name, role in roles.items() if role.login for each in (name, state.renamed_roles.get(name, name))
+    }
+    logins &= existing.keys() - {target.login}
+    if target.superuser:
+        stored = await server_roles.read_roles(target.session, passwords=True)
+        state.roles_without_password = sorted(name for name in logins if not stored[name].verifier)
+        return
+    state.roles_without_password = sorted(logins.intersection(state.created_roles) - passwords.keys())
+    if unknown := sorted(logins.difference(state.created_roles)):
+        state.warnings.append(f"The target's login cannot see whether these have a password: {', '.join(unknown)}.")
 
 
 async def _compare_row_security(run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole]) -> None:
@@ -170,8 +227,8 @@ async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordina
             continue
         if member != name and name in run.state.created_roles:  # Its URL keeps working.
             await _try(run, f"GRANT {quote(member)} TO {quote(name)}")
-        present = {group for group, each in ordinary[member].groups.items() if each.inherit or each.set}
-        groups = {renamed.get(group, group): each for group, each in role.groups.items() if each.inherit or each.set}
+        present = set(ordinary[member].usable_groups)
+        groups = {renamed.get(group, group): each for group, each in role.usable_groups.items()}
         granted |= {(member, group) for group in groups if [member, group] in earlier}
         for group in sorted(groups.keys() & allowed - present - {member}):
             granted.add((member, group))
@@ -203,23 +260,22 @@ async def _copy_settings(run: ImportRun, counterparts: dict[str, set[str]]) -> N
     database = run.target.database
     restricted = await names(run.target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     copied = set()
-    for on_source, _, name, value in await read_stored_settings(run.source.session, ["", run.source.database]):
-        if not on_source and name in ("default_transaction_read_only", ROUTE_SETTING):
+    for stored in await read_stored_settings(run.source.session, ["", run.source.database]):
+        on_source, _, name, value = stored
+        if is_closing_setting(stored) or name in restricted:
             continue
         on_target = run.state.renamed_roles.get(value, value) if name == "role" else value
         for role in counterparts.get(on_source, ()) if on_source else [""]:
             setting = StoredSetting(role, database, name, on_target)
-            if name in restricted:
-                run.state.warnings.append(f"Not copied, because it needs a superuser: {name} of {setting.subject}.")
-            else:  # The value may be a secret.
-                await _try(run, setting.set_sql(), f"{name} of {setting.subject}")
-                copied.add((role, name))
+            await _try(run, setting.set_sql(), f"{name} of {setting.subject}")  # The value may be a secret.
+            copied.add((role, name))
     for role, name in _withdrawn(run.state, "settings", copied):
         await _try(run, f"ALTER {StoredSetting(role, database, name, '').subject} RESET {parameter_name(name)}")
 
 
 async def _try(run: ImportRun, statement: str, label: str = "") -> None:
     try:
-        await run.target.session.execute(statement)
+        async with run.target.session.transaction():
+            await run.target.session.execute(statement)
     except (asyncpg.SyntaxOrAccessError, asyncpg.DataError, asyncpg.InvalidGrantorError) as error:
         run.state.warnings.append(f"Not copied: {label or statement} ({safe_error_text(error)}).")

@@ -1,51 +1,42 @@
-"""Copy the schema with pg_dump. Indexes, constraints and triggers wait in a table until the rows have arrived."""
+"""Create the target's schema. Indexes, constraints and triggers wait in a table until the rows have arrived."""
 
 from __future__ import annotations
 
-import asyncio
-import re
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
-from typing import Literal
+from collections.abc import Sequence
+from itertools import groupby
+from typing import TypeVar
 
 import asyncpg
 
 from matriarch.backup.postgresql.databases import format_names
-from matriarch.backup.postgresql.logical.sql_statements import Statements
-from matriarch.backup.postgresql.subprocesses import Subprocess
-from matriarch.common.cancellation import StopFlag
+from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
-from matriarch.online_import import guard
-from matriarch.online_import.catalog import GUARD, IMPORTED_SCHEMAS, materialized_views, names, user_object
+from matriarch.online_import import guard, scope
+from matriarch.online_import.catalog import (
+    IMPORTED_SCHEMAS,
+    READABLE,
+    materialized_views,
+    names,
+    relations,
+    user_object,
+)
+from matriarch.online_import.dump import Definition, Kind
 from matriarch.online_import.model import FAILED
-from matriarch.online_import.side import WORKER, Side
+from matriarch.online_import.side import UNRESOLVED, Side
 from matriarch.online_import.state import ImportRun
+from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
-from matriarch.postgres.sql import quote
-from matriarch.sql.application import adopt_sql, application_settings
+from matriarch.sql.application import adopt_sql, application_settings, with_function_paths
+from matriarch.sql.catalog import resolve_table
 from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants, revoke_grants
-from matriarch.sql.server import DUMP_SETTINGS, Session
+from matriarch.sql.server import Session
 
-Kind = Literal["index", "identity", "other"]
+T = TypeVar("T")
 
 ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""}, local=True)
 
-_NAME = r'"(?:[^"]|"")+"'
-_SKIPPED = re.compile(
-    rf"""\\|SET\ (?!SESSION\ AUTHORIZATION|default_table_access_method)|SELECT\ pg_catalog\.set_config
-    | COMMENT\ ON\ EXTENSION\  | ALTER\ EVENT\ TRIGGER\ {_NAME}\ OWNER
-    | CREATE\ TRIGGER\ "{GUARD}" | ALTER\ TABLE\ {_NAME}\.{_NAME}[A-Z ]+TRIGGER\ "{GUARD}"
-    | (?:ALTER|COMMENT\ ON|(?:GRANT|REVOKE)[A-Z, ]+ON)\ SCHEMA\ "public"[ ;]
-    | (?:GRANT|REVOKE)(?:[A-Z,() ]|{_NAME})+?\ ON\ [A-Z]+\ "pg_catalog"[. ]""",
-    re.VERBOSE,
-)
-_INDEX = re.compile(
-    rb'CREATE (UNIQUE )?INDEX |ALTER TABLE ONLY "" \. "" ADD CONSTRAINT "" (PRIMARY KEY|UNIQUE|EXCLUDE) '
-)
-_NAMES_ROLES = re.compile(rb'GRANT |REVOKE |ALTER DEFAULT |CREATE POLICY |SET SESSION |ALTER .* OWNER TO "" ;')
-_ROLE_LIST = re.compile(
-    rf"{_NAME}| (?:USING|WITH CHECK) \(.*|( (?:TO|FROM|FOR ROLE|AUTHORIZATION) {_NAME}(?:, {_NAME})*)", re.DOTALL
-)
+_BATCH = 100  # statements in one transaction, which holds their locks
+_ABSENT = (*UNRESOLVED, asyncpg.UndefinedColumnError, asyncpg.InvalidSchemaNameError)
 _EARLIER_GRANTS = f"""
     nspname = ANY ($1) AND (nspname = 'public' OR {user_object("n")}) AND pg_get_userbyid(grantee) !~ '^matriarch_'
 """
@@ -60,66 +51,46 @@ _DROP_OBJECTS = f"""
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Definition:
-    kind: Kind
-    sql: str
+def in_batches(statements: Sequence[T]) -> list[Sequence[T]]:
+    return [statements[start : start + _BATCH] for start in range(0, len(statements), _BATCH)]
 
 
-def definitions(dump: bytes, renamed_roles: Mapping[str, str]) -> list[Definition]:
-    """Return the statements of a dump that the target should run, with its names for the roles."""
-    quoted = {quote(old): quote(new) for old, new in renamed_roles.items()}
-
-    def rename(match: re.Match[str]) -> str:
-        return re.sub(_NAME, lambda name: quoted.get(name[0], name[0]), match[0]) if match[1] else match[0]
-
-    found = []
-    for statement in Statements([dump]):
-        sql = statement.portable().sql.decode()
-        if not sql or _SKIPPED.match(sql):
-            continue
-        if _NAMES_ROLES.match(statement.outline):
-            sql = _ROLE_LIST.sub(rename, sql)
-        sql = re.sub("^CREATE SCHEMA ", "CREATE SCHEMA IF NOT EXISTS ", sql)
-        kind: Kind = "identity" if b" REPLICA IDENTITY " in statement.outline else "other"
-        found.append(Definition("index" if _INDEX.match(statement.outline) else kind, sql))
-    return found
-
-
-async def dump_section(run: ImportRun, section: str, snapshot: str) -> list[Definition]:
-    source, stop = run.source, StopFlag()
-    server = replace(source.server, parameters={"role": "none", **DUMP_SETTINGS})
-    conninfo, environment = server.libpq(source.database, name=WORKER)
-    arguments = [
-        "pg_dump", "--schema-only", f"--section={section}", f"--snapshot={snapshot}", "--encoding=UTF8",
-        "--quote-all-identifiers", "--exclude-schema=matriarch_import", "--no-publications", "--no-subscriptions",
-        "--no-tablespaces", "--no-password", f"--lock-wait-timeout={int(1000 * run.options.timeout)}",
-        f"--dbname={conninfo}",
-    ]  # fmt: skip
-    process = Subprocess(arguments, environment, stdout=True, major=run.target.major)
-    try:
-        code, output = await asyncio.to_thread(process.output, stop, may_be_silent=False)
-    finally:
-        stop.set()
-    if code:
-        raise Refused(f"Cannot read the source's schema: {process.complaint}", reason=FAILED)
-    return definitions(output, run.state.renamed_roles)
-
-
-async def create_tables(run: ImportRun, before_rows: Iterable[Definition], after_rows: Iterable[Definition]) -> None:
-    """Create the tables with their guards. The caller's transaction makes both visible at once."""
+async def create_tables(run: ImportRun, before_rows: Sequence[Definition], after_rows: Sequence[Definition]) -> None:
+    """Create the tables. Each becomes visible together with its guard."""
     session = run.target.session
-    await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
-    # A schema that the target already has, such as one of an earlier copy, must not grant more than the source's.
-    schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}")
-    await revoke_grants(session, ON_SCHEMAS, _EARLIER_GRANTS, schemas)
-    await _copy_public_schema(run)
-    await session.execute("SELECT;" + "".join(definition.sql for definition in before_rows))
-    await session.execute("SELECT;" + "".join(map(guard.trigger_sql, await guard.unguarded_tables(run.target))))
     await session.executemany(
         "INSERT INTO matriarch_import.pending VALUES ($1, $2, $3)",
         [(position, definition.kind, definition.sql) for position, definition in enumerate(after_rows)],
     )
+    await prepare_schemas(run)
+    for batch in in_batches(before_rows):
+        async with session.transaction():
+            await create(run, batch)
+            await session.execute("SELECT;" + "".join(map(guard.trigger_sql, await guard.unguarded_tables(run.target))))
+
+
+async def create(run: ImportRun, definitions: Sequence[Definition]) -> None:
+    """Run the definitions in the caller's transaction."""
+    session = run.target.session
+    await session.execute(f"SET LOCAL check_function_bodies = off; {ALLOW_VIEWS}")
+    for is_optional, group in groupby(definitions, lambda definition: definition.is_optional):
+        if not is_optional:
+            await session.execute("".join(definition.sql for definition in group))
+            continue
+        for definition in group:
+            try:
+                async with session.transaction():
+                    await session.execute(definition.sql)
+            except _ABSENT as error:
+                if (warning := f"Skipped {definition.name}: {safe_error_text(error)}.") not in run.state.omissions:
+                    run.state.omissions.append(warning)
+
+
+async def prepare_schemas(run: ImportRun) -> None:
+    """A schema that the target already has, such as one of an earlier copy, must not grant more than the source's."""
+    schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}")
+    await revoke_grants(run.target.session, ON_SCHEMAS, _EARLIER_GRANTS, schemas)
+    await _copy_public_schema(run)
 
 
 async def _copy_public_schema(run: ImportRun) -> None:
@@ -155,18 +126,26 @@ async def refresh_views(run: ImportRun) -> None:
     """Refresh the follower's materialized views, which replication does not cover."""
     if not (views := await materialized_views(run.live.session)):
         return
+    readable = await relations(run.live.session, f"relkind = 'm' AND {READABLE}")
     settings = await application_settings(run.follower.session)
     async with run.follower.worker(row_security="on") as session:
         for view in views:
             run.tracker.note = view
-            owner = await session.fetchval(
-                "SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = $1::text::regclass", view
-            )
-            await session.execute(
-                f"{ALLOW_VIEWS} {adopt_sql(settings.of_roles(owner))} REFRESH MATERIALIZED VIEW {view}"
-            )
+            relation = await resolve_table(session, view)
+            if not relation.owned:
+                run.state.warnings.append(f"Only {relation.owner} can refresh {view} on the {run.follower.name}.")
+                continue
+            of_owner, refresh = settings.of_roles(relation.owner), f"REFRESH MATERIALIZED VIEW {view}"
+            setup = f"{ALLOW_VIEWS} {adopt_sql(of_owner)}"
+            try:
+                await session.execute(f"{setup} {refresh}")
+            except UNRESOLVED:  # Since PostgreSQL 17, a refresh ignores the session's search path.
+                await session.execute(f"{setup} {with_function_paths(refresh, of_owner['search_path'])}")
+                run.state.warnings.append(
+                    f"To refresh {view} on the {run.follower.name}, its functions need a search_path of their own."
+                )
             has_rows = f"SELECT EXISTS (SELECT FROM {view})"
-            if not await session.fetchval(has_rows) and await run.live.session.fetchval(has_rows):
+            if view in readable and not await session.fetchval(has_rows) and await run.live.session.fetchval(has_rows):
                 run.state.warnings.append(
                     f"The materialized view {view} is empty on the {run.follower.name}. If it depends on row security "
                     "or a session's settings, refresh it from the application after the switch."
@@ -175,6 +154,7 @@ async def refresh_views(run: ImportRun) -> None:
 
 async def empty_target(target: Side) -> None:
     """Drop an earlier copy. Schemas and extensions stay."""
+    await scope.leave_out(target, LeftOut())
     foreign = await guard.unguarded_tables(target)
     if foreign or not await guard.is_closed(target):
         raise Refused(
@@ -185,4 +165,5 @@ async def empty_target(target: Side) -> None:
     statements = await names(target.session, _DROP_OBJECTS)
     statements += [default.reset_sql() for default in await read_default_grants(target.session)]
     statements += ["DELETE FROM matriarch_import.tables", "DELETE FROM matriarch_import.pending"]
-    await target.session.execute("; ".join(statements))
+    for batch in in_batches(statements):
+        await target.session.execute("; ".join(batch))

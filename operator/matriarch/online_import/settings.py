@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import asyncpg
 
+from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.online_import.model import Finding, Options
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ImportRun, State
@@ -25,6 +26,20 @@ _UTC = re.compile(r"^(Etc/)?(UTC|GMT)$")
 _EXACT_OUTPUT = {"DateStyle": "ISO", "IntervalStyle": "postgres|iso", "extra_float_digits": "[123]"}
 
 
+def same_value(one: str, other: str) -> bool:
+    return _UTC.sub("UTC", one) == _UTC.sub("UTC", other)
+
+
+def is_closing_setting(setting: StoredSetting) -> bool:
+    return not setting.role and setting.name in ("default_transaction_read_only", ROUTE_SETTING)
+
+
+async def server_defaults(side: Side) -> dict[str, str]:
+    """Return the server's values of the settings that change results, unless the login has its own."""
+    defaults = await login_defaults(side.session, _COMPARED)
+    return {name: value for name, value, is_server_wide in defaults if is_server_wide}
+
+
 async def check_server_settings(source: Side, target: Side) -> list[Finding]:
     """The settings of a database or a role are copied, but those of the server are not."""
     on_target = {name: value for name, value, _ in await login_defaults(target.session, _COMPARED)}
@@ -36,8 +51,8 @@ async def check_server_settings(source: Side, target: Side) -> list[Finding]:
             f"To keep it, run on the target: ALTER DATABASE {quote(target.database)} SET "
             f"{assignment(f'{name}={value}')};",
         )
-        for name, value, is_server_wide in await login_defaults(source.session, _COMPARED)
-        if is_server_wide and _UTC.sub("UTC", value) != _UTC.sub("UTC", on_target[name])
+        for name, value in (await server_defaults(source)).items()
+        if not same_value(value, on_target[name])
     ]
 
 

@@ -26,6 +26,8 @@ WORKER = f"{APPLICATION} worker"
 BYPASS_SETTING = "matriarch.import_writer"
 LOCK_CLASS = 0x4D494D50  # the first key of the import's advisory locks
 DRIVER_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
+UNRESOLVED = (asyncpg.UndefinedFunctionError, asyncpg.UndefinedTableError, asyncpg.UndefinedObjectError)
+BEGIN_SNAPSHOT = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
 _PARAMETERS = {
     "default_transaction_read_only": "off",
@@ -61,6 +63,15 @@ class Side:
         server = replace(self.server, parameters={**self.server.parameters, **parameters})
         async with server.session(self.database, name=WORKER) as session:
             yield session
+
+    @asynccontextmanager
+    async def rolled_back(self) -> AsyncIterator[None]:
+        transaction = self.session.transaction()
+        await transaction.start()
+        try:
+            yield
+        finally:
+            await transaction.rollback()
 
     async def in_parallel(
         self, items: Iterable[T], work: Callable[[Session, T], Awaitable[object]], jobs: int, **parameters: str
@@ -176,12 +187,17 @@ async def execute_secret(session: Session, statement: str) -> None:
         """)
 
 
+def is_transient(error: Exception) -> bool:
+    state = getattr(error, "sqlstate", None) or "08"
+    return state[:2] in ("08", "40", "57") or state in ("55P03", "55006", "25P03")
+
+
 def explain(error: Exception) -> MatriarchError:
     """Convert an error of the driver. The result quotes no row."""
     state = getattr(error, "sqlstate", None) or "08"
     text = type(error).__name__ if state[:2] == "22" and state != "22023" else safe_error_text(error)
     text = ": ".join((*getattr(error, "__notes__", ()), text))
-    if state[:2] in ("08", "40", "57") or state in ("55P03", "55006", "25P03"):
+    if is_transient(error):
         return Unavailable(
             f"The import was interrupted: {text}. Run the command again.", reason=Reason.SOURCE_UNAVAILABLE
         )

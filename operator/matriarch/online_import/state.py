@@ -14,6 +14,8 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.online_import import guard, reopen
 from matriarch.online_import.model import WRONG_PHASE, Options, Phase, Router, SideName
 from matriarch.online_import.side import Side
+from matriarch.postgres.providers import LeftOut
+from matriarch.sql.catalog import Table
 
 ENDED = (Phase.FINISHED, Phase.CANCELLED)
 
@@ -57,7 +59,20 @@ class State:
     timeline: str = ""  # of the target, when it was last known to have all changes
     verified_at: str | None = None
     pause_seconds: float | None = None
-    warnings: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)  # of the last copy of the roles, and since then
+    omissions: list[str] = field(default_factory=list)  # warnings about what the copy of the schema lacks
+    left_out: LeftOut = field(default_factory=LeftOut)
+    provider_triggers: list[str] = field(default_factory=list)  # event triggers, which are left out too
+    paused_tables: list[str] = field(default_factory=list)
+    agreed: list[str] | None = None  # see description.fingerprints; only between two major versions
+    failure: str = ""  # of the last `start`
+
+    @property
+    def should_replicate(self) -> bool:
+        return self.phase == Phase.FOLLOWING or (self.phase == Phase.CUT_OVER and self.rollback)
+
+    def replicates(self, table: Table) -> bool:
+        return not (self.offline or table.unlogged or table.identifier in self.paused_tables)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +85,7 @@ class ImportRun:
     options: Options
     tracker: ProgressTracker
     router: Router | None
+    is_trial: bool = False  # The check rolls back its changes, and stores no state.
 
     @property
     def live(self) -> Side:
@@ -80,8 +96,9 @@ class ImportRun:
         return self.target if self.state.live == "source" else self.source
 
     async def save(self) -> None:
-        await write_state(self.target, self.state)
-        await write_state(self.source, self.state)
+        if not self.is_trial:
+            await write_state(self.target, self.state)
+            await write_state(self.source, self.state)
 
 
 async def create_state(side: Side, state: State) -> None:
@@ -104,12 +121,13 @@ async def read_state(side: Side) -> State | None:
     (row,) = await side.session.fetch("SELECT side, state FROM matriarch_import.state")
     if row["side"] != side.name:
         raise Refused(
-            f"The database given as the {side.name} is the {row['side']} of an import. --from and --to stay the same "
+            f"The database given as the {side.name} is the {row['side']} of an import. --url and --to stay the same "
             "for all of its commands, also for a rollback. Finish it before you start another.",
             reason=WRONG_PHASE,
         )
     fields = json.loads(row["state"])
-    return State(**fields | {"phase": Phase(fields["phase"])})
+    left_out = LeftOut(**{kind: tuple(names) for kind, names in fields.get("left_out", {}).items()})
+    return State(**fields | {"phase": Phase(fields["phase"]), "left_out": left_out})
 
 
 def paired_state(on_source: State | None, on_target: State | None, source_identity: str) -> State | None:
@@ -119,7 +137,7 @@ def paired_state(on_source: State | None, on_target: State | None, source_identi
             return on_source
         problem = "The source is being imported into another database. Check --to, or cancel that import."
     elif on_source.id != on_target.id if on_source else on_target.source_identity != source_identity:
-        problem = "The target belongs to another import. Check --from and --to."
+        problem = "The target belongs to another import. Check --url and --to."
     elif on_source and on_source.live == "target" and on_target.phase in _BEFORE_COMMIT:
         problem = "The source was cut over, but this target has no record of that. It may be an older copy."
     else:

@@ -6,10 +6,21 @@ import time
 
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.online_import import guard
-from matriarch.online_import.catalog import STORES_ROWS
-from matriarch.online_import.model import DIFFERS, SLOT_LOST, STALLED, Finding, ImportStatus, Phase, TableProgress
+from matriarch.online_import.catalog import STORES_ROWS, names
+from matriarch.online_import.identities import WITHOUT_IDENTITY
+from matriarch.online_import.model import (
+    DIFFERS,
+    FAILED,
+    SLOT_LOST,
+    STALLED,
+    Finding,
+    ImportStatus,
+    Phase,
+    TableProgress,
+    about,
+)
 from matriarch.online_import.replication import link_name, slot_lost, slot_usage
-from matriarch.online_import.side import Side
+from matriarch.online_import.side import LOCK_CLASS, Side
 from matriarch.online_import.state import ENDED, ImportRun
 from matriarch.online_import.verify import timeline
 from matriarch.sql.catalog import read_tables
@@ -25,6 +36,10 @@ _UNPUBLISHED = f"""
     {STORES_ROWS} AND c.oid NOT IN (
         SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1)
 """
+_IS_RUNNING = f"""
+    SELECT true FROM pg_locks JOIN pg_database d ON d.oid = database
+    WHERE datname = current_database() AND (locktype, classid, objid) = ('advisory', {LOCK_CLASS}, 0)
+"""
 _SETTLED = (Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER, Phase.ROLLED_BACK)
 
 
@@ -33,16 +48,22 @@ async def read_status(run: ImportRun) -> ImportStatus:
     writable = None if await guard.is_closed(run.live) else state.live
     slot = await slot_usage(run.live, link_name(state, state.live))
     tables = () if state.phase in ENDED else await _table_progress(run.target)
-    should_replicate = state.phase == Phase.FOLLOWING or (state.phase == Phase.CUT_OVER and state.rollback)
+    if state.phase == Phase.COPYING and (state.failure or not await run.target.session.fetchval(_IS_RUNNING)):
+        message = f"`start` failed. {state.failure}" if state.failure else "`start` was interrupted."
+        problems.append(
+            Finding("obstacle", FAILED, message, "Run it again, or run `cancel` to release the source's WAL.")
+        )
     if writable and state.phase in _SETTLED and not await guard.is_closed(run.follower):
         message = f"The {run.follower.name} accepts writes too, and they do not reach the {state.live}."
         problems.append(Finding("obstacle", "BothSidesOpen", message, "Stop its clients."))
-    if should_replicate and slot:
+    if state.should_replicate and slot:
         problems += await _changed_tables(run)
+        message, fix = "Updates fail, because these tables have lost their replica identity", "Run `verify` to set one."
+        problems += about(Finding("obstacle", DIFFERS, message, fix), await names(run.live.session, WITHOUT_IDENTITY))
     can_return = state.live == "source" or not problems
-    if should_replicate and slot is None:
+    if state.should_replicate and slot is None:
         problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
-    elif should_replicate and slot and not slot.active_pid:
+    elif state.should_replicate and slot and not slot.active_pid:
         message = f"The {run.follower.name} is not receiving changes."
         problems.append(Finding("warning", STALLED, message, "If this lasts, see its server log and run `verify`."))
     if state.phase == Phase.FOLLOWING and state.timeline != await timeline(run.target):
@@ -66,7 +87,7 @@ async def read_status(run: ImportRun) -> ImportStatus:
         pause_seconds=state.pause_seconds,
         roles_without_password=tuple(state.roles_without_password),
         problems=tuple(problems),
-        warnings=tuple(state.warnings),
+        warnings=tuple(dict.fromkeys((*state.warnings, *state.omissions))),
     )
 
 
@@ -79,9 +100,9 @@ async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
 async def _changed_tables(run: ImportRun) -> list[Finding]:
     """Notice a migration by the names of tables and columns. Comparing the whole schema would wait for locks."""
     tables = await read_tables(run.live.session, _UNPUBLISHED, link_name(run.state, run.state.live))
-    if added := [str(table) for table in tables]:
+    if added := [str(table) for table in tables if run.state.replicates(table)]:
         fix = "Run `start` to copy again." if run.state.live == "source" else "They prevent a rollback."
-        return [Finding("obstacle", DIFFERS, f"New tables are not replicated: {format_names(added)}.", fix)]
+        return [Finding("obstacle", DIFFERS, f"These tables are not replicated: {format_names(added)}.", fix)]
     source, target = await _columns(run.source), await _columns(run.target)
     return [
         Finding("obstacle", DIFFERS, f"Only the {name} has {format_names(found)}.", "Make the change on both sides.")

@@ -1,6 +1,6 @@
 """Move the writes to the other side. A cut-over and a rollback are the same steps in opposite directions.
 
-Everything that depends on the size of the data happens before the pause. The old side is closed before the commit
+The pause grows only with the tables that cannot be replicated. The old side is closed before the commit
 point, and the new side is opened after it. `settle` derives the rest from the stored state, so it completes or undoes
 an interrupted switch.
 """
@@ -13,17 +13,24 @@ import time
 
 from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused
-from matriarch.online_import import description, guard, initial_copy, schema
-from matriarch.online_import.catalog import IMPORTED_RELATION, read_tables, relations
+from matriarch.online_import import description, guard, identities, initial_copy, paused_tables, schema
+from matriarch.online_import.catalog import CONFIGURATION, IMPORTED_RELATION, READABLE, read_tables, relations
 from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
 from matriarch.online_import.replication import ReplicationLink, create_slot
-from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.settings import restore_login_defaults
 from matriarch.online_import.side import DRIVER_ERRORS, Side
 from matriarch.online_import.state import ImportRun, write_state
 from matriarch.online_import.verify import compare_schemas, require_equal, verify
-from matriarch.postgres.sql import literal
-from matriarch.sql.sequences import read_positions, read_sequences, set_positions_sql
+from matriarch.postgres.sql import literal, quote
+from matriarch.sql import catalog
+from matriarch.sql.sequences import (
+    advance,
+    read_furthest,
+    read_positions,
+    read_sequence_uses,
+    read_sequences,
+    set_positions_sql,
+)
 
 _SHORT_LAG = 0.25  # seconds
 _LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
@@ -32,14 +39,18 @@ _LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paus
 async def switch(run: ImportRun) -> None:
     state, old = run.state, run.live
     versions = await _prepare(run)
+    paused = await paused_tables.read_paused(run)
+    _, copy_seconds = await paused_tables.estimate(old, (rows.table for rows in paused))
     try:
         began = await _close_live_side(run)
         if state.offline:
             await _copy_offline(run)
-        async with asyncio.timeout(None if state.offline else _LONGEST_CLOSURE):
+            paused = await paused_tables.read_paused(run)
+        async with asyncio.timeout(None if state.offline else _LONGEST_CLOSURE + 10 * copy_seconds):
             if not state.offline:
                 await _drain(run, *versions)
-            await _copy_sequences(old, run.follower)
+            await paused_tables.copy_paused(run, paused, is_final=True)
+            await _copy_sequences(run)
             if state.rollback and old.name == "source":
                 await ReplicationLink(run, "target").skip_to_present()
     except BaseException:
@@ -77,14 +88,14 @@ async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
     if not state.offline:
         require_equal((await compare_schemas(run)).differences)
     await together(*(guard.install(side, run.options.timeout) for side in sides))
-    if state.live == "source":
-        await copy_roles(run)
     state.phase = Phase.CUTTING_OVER if state.live == "source" else Phase.ROLLING_BACK
     await run.save()
     if state.offline:
         return [], []
     link = ReplicationLink(run, state.live)
     await link.drain()
+    if run.follower.superuser:  # Another login checks foreign keys, which hold only during the pause.
+        await paused_tables.copy_paused(run, await paused_tables.read_paused(run), is_final=False)
     await _prepare_for_queries(run)
     if state.rollback and state.live == "source":
         await _prepare_way_back(run)
@@ -106,7 +117,9 @@ async def _prepare_for_queries(run: ImportRun) -> None:
 async def _prepare_way_back(run: ImportRun) -> None:
     run.tracker.step("reverse replication")
     back = ReplicationLink(run, "target")
-    await back.publish(table.identifier for table in await read_tables(run.target.session))
+    await identities.set_identities(run, run.target, run.options.timeout)
+    await back.publish(t.identifier for t in await read_tables(run.target.session) if run.state.replicates(t))
+    await identities.watch_keys(run.target)
     await back.subscribe()
     failover = ", failover => true" if run.target.major >= 17 else ""
     async with run.target.worker() as session:
@@ -167,10 +180,30 @@ async def _copy_offline(run: ImportRun) -> None:
     require_equal((await compare_schemas(run)).differences)
 
 
-async def _copy_sequences(old: Side, new: Side) -> None:
-    positions = await read_positions(old.session, await read_sequences(old.session, IMPORTED_RELATION))
+async def _copy_sequences(run: ImportRun) -> None:
+    old, new, copied = run.live, run.follower, f"({IMPORTED_RELATION} OR {CONFIGURATION})"
+    readable, writable = await together(
+        read_sequences(old.session, f"{copied} AND {READABLE}"),
+        read_sequences(new.session, f"{copied} AND has_table_privilege(c.oid, 'UPDATE')"),
+    )
+    known, settable = {each.identifier for each in readable}, {each.identifier for each in writable}
+    if behind := sorted(known - settable):
+        run.state.warnings.append(f"The {new.name}'s login could not set these sequences: {', '.join(behind)}.")
+    if settable - known:
+        await _advance_past_rows(new, settable - known)
+    positions = await read_positions(old.session, [each for each in readable if each.identifier in settable])
     # The update makes this a synchronous commit even without sequences, which also flushes the applied changes.
     await new.session.execute(f"{set_positions_sql(positions)}; UPDATE matriarch_import.state SET side = side")
+
+
+async def _advance_past_rows(side: Side, sequences: set[str]) -> None:
+    tables = {table.oid: table for table in await catalog.read_tables(side.session, "relkind IN ('r', 'p')")}
+    for oid, uses in (await read_sequence_uses(side.session, tables)).items():
+        for use in uses:
+            if use.is_integer and use.sequence.identifier in sequences:
+                last = await read_furthest(side.session, use.sequence, quote(use.column), tables[oid].identifier)
+                if last is not None:
+                    await advance(side.session, use.sequence, last)
 
 
 async def _commit(run: ImportRun) -> None:
@@ -190,6 +223,10 @@ async def _open_live_side(run: ImportRun) -> None:
 
 async def _settle_replication(run: ImportRun) -> None:
     forward, back = ReplicationLink(run, "source"), ReplicationLink(run, "target")
+    if run.state.should_replicate:
+        for side in (run.live, run.follower):
+            with contextlib.suppress(Refused):  # The application may be waiting to move. The next command tries again.
+                await identities.set_identities(run, side, timeout=2)
     if run.state.phase != Phase.CUT_OVER:
         await back.drop()
         return

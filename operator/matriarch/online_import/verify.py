@@ -6,7 +6,7 @@ follower, a row lock stops the apply worker at that marker until a snapshot has 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from matriarch.backup.postgresql.databases import format_names
@@ -15,10 +15,9 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
 from matriarch.online_import.catalog import ImportedTable, read_tables
-from matriarch.online_import.initial_copy import BEGIN_SNAPSHOT
 from matriarch.online_import.model import DIFFERS, Verification
 from matriarch.online_import.replication import ReplicationLink
-from matriarch.online_import.side import Side
+from matriarch.online_import.side import BEGIN_SNAPSHOT, Side
 from matriarch.online_import.state import ImportRun
 from matriarch.postgres.sql import literal, quote_list
 from matriarch.sql.rows import RowsDigest, hash_rows
@@ -41,15 +40,38 @@ def require_equal(differences: Sequence[str]) -> None:
         )
 
 
+async def accept_definitions(run: ImportRun, consent: Callable[[str], None]) -> None:
+    """Show the definitions that have changed on both sides and print differently, and record them as equal."""
+    state = run.state
+    if state.agreed is None or state.offline:
+        return
+    source, target = await description.describe_both(run)
+    if not (keys := description.changed_on_both_sides(source, target, state.agreed)):
+        return
+    ours, theirs = await description.describe_both(run, as_text=True)
+    pairs = {key: [" ".join(side.get(key, "").split()) for side in (ours, theirs)] for key in keys}
+    # Every version prints a quoted function body as it was written.
+    pairs = {key: pair for key, pair in pairs.items() if len({text.partition("$function$")[2] for text in pair}) == 1}
+    if pairs:
+        shown = "".join(f"\n{key}\n  source: {old}\n  target: {new}" for key, (old, new) in pairs.items())
+        consent(f"The two versions print these definitions differently. Continue only if they mean the same.{shown}")
+        state.equivalent |= {key: [source[key], target[key]] for key in pairs}
+        await run.save()
+
+
 async def compare_schemas(run: ImportRun) -> Verification:
     state, live = run.state, run.live.session
-    source, target = await together(*(description.describe(s, state.renamed_roles) for s in (run.source, run.target)))
+    source, target = await description.describe_both(run)
     found = description.differences(source, target, state.equivalent)
-    outside = await description.unsupported_objects(live) + await description.extension_rows(live)
+    outside = [*await description.unsupported_objects(live), *await description.extension_rows(live)]
     if not state.offline:
         published = await ReplicationLink(run, state.live).published()
-        outside += [f"table {table}" for table in await read_tables(live) if table.identifier not in published]
+        outside += [
+            f"table {t}" for t in await read_tables(live) if state.replicates(t) and t.identifier not in published
+        ]
     found = [f"{name}: not replicated" for name in outside] + found
+    if not found and state.agreed is not None:
+        state.agreed = description.fingerprints(source, target)
     return Verification(schema_objects=len(source), differences=tuple(found))
 
 
@@ -59,7 +81,9 @@ async def verify(run: ImportRun) -> Verification:
     if not result.differences:
         if not run.state.offline:
             await guard.install(run.live, run.options.timeout)
-        tables = await read_tables(run.live.session)
+        tables = [
+            table for table in await read_tables(run.live.session) if run.state.offline or run.state.replicates(table)
+        ]
         rows, found = await _compare_rows(run, tables)
         result = Verification(tables=len(tables), rows=rows, schema_objects=result.schema_objects, differences=found)
     run.state.verified_at = None if result.differences else f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"

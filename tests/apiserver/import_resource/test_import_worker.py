@@ -202,7 +202,11 @@ async def test_an_offline_import_is_finished_by_its_deletion(imports, running, o
     await imports.world.make("Secret", "url", stringData={"uri": outside})
     await imports.create(cluster="shop", source={"secretName": "url"}, offline=True, stage="CutOver")
     await running.reaches("InvalidStage")
+    await execute(source, "CREATE SCHEMA provider CREATE TABLE beat (); CREATE EXTENSION citext", "store")
+    assert await running.command("start", "--exclude-table", "tokens") == (1, "ImportObstacles")
+    await imports.change(exclude={"schemas": ["provider"], "tables": ["tokens"], "extensions": ["citext"]})
     assert await running.command("start") == (0, "Copied")
+    assert await target.value("SELECT num_nulls(to_regclass('tokens'), to_regtype('citext'))") == 2
     await execute(source, "INSERT INTO writes (number) VALUES (2)", "store")
     assert await running.command("cutover", "--yes") == (0, "CutOver")
     await imports.delete()
@@ -210,6 +214,11 @@ async def test_an_offline_import_is_finished_by_its_deletion(imports, running, o
     await execute(target, "SET ROLE app; INSERT INTO writes (number) VALUES (3)")
     assert await numbers(target) == [-1, 2, 3]
     assert await target.value("SELECT to_regnamespace('matriarch_import')") is None
+
+    async def has_event():
+        return "Finished" in [each["reason"] for each in await imports.world.env.kube.list("Event", imports.namespace)]
+
+    await eventually(has_event, "the deletion is reported")
 
 
 async def test_a_source_that_cannot_reach_the_target_stays_writable(imports, running, outside, source, target):

@@ -30,6 +30,13 @@ from tests.postgres.backup.bed import Postgres
 
 PASSWORD = "s3cret-of-the-tests"
 LEDGER = "CREATE TABLE ledger (id serial PRIMARY KEY, token int NOT NULL)"
+VARIED = Path(__file__).with_name("varied.sql").read_text()
+CHANGES = """
+    INSERT INTO "json_table" DEFAULT VALUES; UPDATE "json_table" SET n = n + 1; UPDATE tok SET t = t || 'x';
+    UPDATE keyless SET n = n + 1; UPDATE deferred_key SET n = n + 1; UPDATE no_identity SET place = 3 - place;
+    INSERT INTO events (k) VALUES (0); UPDATE events SET k = 1 - k; UPDATE parent SET n = n + 1;
+    TRUNCATE scratch; INSERT INTO scratch DEFAULT VALUES; SELECT nextval('falling')
+"""
 _SETTINGS = """
 listen_addresses = '127.0.0.1'
 wal_level = logical
@@ -249,3 +256,10 @@ async def refusal(operation: Awaitable[object]) -> str:
         await operation
     print(caught.value)
     return caught.value.reason
+
+
+async def findings(pair: Pair, severity: str, **options: Any) -> dict[str, str]:
+    """Return the check's messages of one severity, by reason."""
+    found = [each for each in (await pair.importer(**options).check()).findings if each.severity == severity]
+    print(*found, sep="\n")
+    return {each.reason: " ".join(str(f) for f in found if f.reason == each.reason) for each in found}

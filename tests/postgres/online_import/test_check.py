@@ -29,7 +29,6 @@ TRAPS = """
 SUPERUSER_TRAPS = """
     CREATE TABLE alien (n int PRIMARY KEY); CREATE FOREIGN DATA WRAPPER wrapper;
     CREATE EXTENSION amcheck; CREATE TABLE config AS SELECT 1; ALTER EXTENSION amcheck ADD TABLE config;
-    CREATE COLLATION pg_catalog.rare (locale = 'C'); ALTER TABLE ledger ADD note text COLLATE rare;
     CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false);
 """
 
@@ -44,10 +43,10 @@ async def test_every_obstacle_is_named_and_nothing_changes(pair):
     for severity, reason, name in [
         ("obstacle", "RowSecurity", "rls"),
         ("consent", "ReplicaIdentity", "tok"),
-        ("obstacle", "UnloggedTables", "cache"),
-        ("obstacle", "NoReplicaIdentity", "documents"),
-        ("obstacle", "NoReplicaIdentity", "places"),
-        ("obstacle", "NoReplicaIdentity", "derived"),
+        ("consent", "UnloggedTables", "cache"),
+        ("consent", "NoReplicaIdentity", "documents"),
+        ("consent", "NoReplicaIdentity", "places"),
+        ("consent", "NoReplicaIdentity", "derived"),
         ("obstacle", "UnsupportedObject", "4711"),
         ("obstacle", "UnsupportedObject", "wrapper"),
         ("obstacle", "ReplicaTriggers", "ledger"),
@@ -55,8 +54,6 @@ async def test_every_obstacle_is_named_and_nothing_changes(pair):
         ("obstacle", "NotOwner", "alien"),
         ("obstacle", "NotOwner", "target"),
         ("obstacle", "ExtensionRows", "config"),
-        ("obstacle", "MissingExtension", "amcheck"),
-        ("obstacle", "MissingCollation", "rare"),
         ("obstacle", "MissingRoles", "admin"),
         ("obstacle", "SourceSubscribes", "feed"),
         ("obstacle", "SubscriptionPrivilege", "target"),
@@ -133,7 +130,7 @@ async def test_roles_arrive_without_the_providers_privileges(pair):
     assert status.roles_without_password == ("reporter",)
     assert any("provider" in warning for warning in status.warnings)
     assert await pair.target.column("SELECT rolname FROM pg_roles WHERE rolsuper OR rolcreaterole") == ["postgres"]
-    assert await pair.target.column("SELECT rolcanlogin FROM pg_roles WHERE rolname ~ 'provider|rds_'") == [False]
+    assert await pair.target.column("SELECT rolcanlogin FROM pg_roles WHERE rolname ~ 'provider|rds_'") == [False] * 2
     await (await asyncpg.connect(pair.target.url("hosted"))).close()
     async with pair.target.session("reporter") as session:
         assert await session.fetch("TABLE ledger") == []

@@ -22,7 +22,9 @@ async def problems(pair):
 async def test_what_the_source_withdraws_is_withdrawn_on_the_target(pair):
     source, target = pair.source, pair.target
     source.login = "postgres"
-    roles = [f"CREATE ROLE {name} LOGIN PASSWORD 'first'" for name in ("rotated", "chosen", "dropped")]
+    roles = [
+        f"CREATE ROLE {name} LOGIN PASSWORD 'first' IN ROLE pg_monitor" for name in ("rotated", "chosen", "dropped")
+    ]
     source.server.sql(UNLOGGED, *roles, "GRANT chosen TO web")
     await source.execute(f"GRANT CREATE ON DATABASE {source.name} TO web; ALTER DATABASE {source.name} SET jit = off")
     await pair.importer().start()

@@ -1,19 +1,10 @@
 """Import a varied schema, roll back, and compare both databases with pg_dump."""
 
-from pathlib import Path
-
 import pytest
 
 from matriarch.online_import.model import NO_ROLLBACK, OBSTACLES, Phase
-from tests.postgres.online_import.servers import PASSWORD, Load, refusal
+from tests.postgres.online_import.servers import CHANGES, PASSWORD, VARIED, Load, refusal
 
-VARIED = Path(__file__).with_name("varied.sql").read_text()
-CHANGES = """
-    INSERT INTO "json_table" DEFAULT VALUES; UPDATE "json_table" SET n = n + 1; UPDATE tok SET t = t || 'x';
-    UPDATE keyless SET n = n + 1; UPDATE deferred_key SET n = n + 1; UPDATE no_identity SET place = 3 - place;
-    INSERT INTO events (k) VALUES (0); UPDATE events SET k = 1 - k; UPDATE parent SET n = n + 1;
-    TRUNCATE scratch; INSERT INTO scratch DEFAULT VALUES; SELECT nextval('falling')
-"""
 SETTINGS = (
     "DateStyle = 'SQL, DMY'",
     "IntervalStyle = sql_standard",

@@ -40,7 +40,7 @@ async def test_a_default_role_follows_the_new_owner(server, new_pair):
 
 
 async def test_pgaudit_logs_no_password(server, new_pair):
-    audited = server(18, AUDITED)
+    audited = server(17, AUDITED)
     log = audited.folder / "log"
     await new_pair(server(17), audited).importer().start()
     assert "AUDIT" in log.read_text()
@@ -50,7 +50,7 @@ async def test_pgaudit_logs_no_password(server, new_pair):
 
 
 async def test_the_check_finds_a_library_that_is_not_preloaded(server, new_pair):
-    pair = new_pair(server(18, AUDITED), server(18))
+    pair = new_pair(server(17, AUDITED), server(17))
     await pair.source.execute("CREATE EXTENSION pgaudit", "postgres")
     assert [finding.reason for finding in (await pair.importer().check()).obstacles] == ["LibraryNotLoaded"]
 
@@ -58,5 +58,5 @@ async def test_the_check_finds_a_library_that_is_not_preloaded(server, new_pair)
 async def test_a_role_that_would_see_other_rows_is_reported(pair):
     pair.source.server.sql("CREATE ROLE tenant")
     pair.target.server.sql("CREATE ROLE tenant BYPASSRLS")
-    await pair.source.execute("ALTER TABLE ledger ENABLE ROW LEVEL SECURITY")
+    await pair.source.execute("ALTER TABLE ledger ENABLE ROW LEVEL SECURITY; GRANT SELECT ON ledger TO tenant")
     assert "tenant" in " ".join((await pair.importer().start()).warnings)

@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 from matriarch.cli.kubernetes import kubeconfig, online_import
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
+from matriarch.postgres.providers import LeftOut
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 
@@ -26,10 +27,18 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
 
     for option in (("--to", URL), ("--to-peer", URL), ("--from-peer", URL)):
         assert exit_code(*option) == Exit.USAGE
-    assert exit_code("--offline", "--no-rollback", "--context", "east", "--kubeconfig", str(file)) == Exit.OK
+    excluded = "--exclude-schema", "s", "--exclude-table", "t", "--exclude-extension", "e"
+    assert exit_code(*excluded, "--offline", "--no-rollback", "--context", "east", "--kubeconfig", str(file)) == Exit.OK
     ((arguments, choice),) = calls
-    assert arguments == online_import.ImportArguments(action=action, name="orders", offline=True, rollback=False)
+    assert arguments == online_import.ImportArguments(
+        action=action, name="orders", offline=True, rollback=False, left_out=LeftOut(("s",), ("t",), ("e",))
+    )
     assert (choice.context, choice.file) == ("east", str(file))
+    copies = action in ("check", "start")
+    assert exit_code("--dry-run", "--url", URL) == (Exit.OK if copies else Exit.USAGE)
+    assert [given.action for given, _ in calls[1:]] == (["check"] if copies else [])
+    shown = CliRunner().invoke(app, ["import", action, "--help"]).output
+    assert [flag in shown for flag in ("--offline", "--exclude-table", "--to ")] == [copies, copies, True]
 
 
 def test_the_status_shows_progress_and_findings_without_control_characters():

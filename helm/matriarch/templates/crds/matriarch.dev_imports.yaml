@@ -135,8 +135,8 @@ spec:
                     - Finished
                   type: string
                 consent:
-                  description: Accepts what the check reports as needing consent, such as a replica identity for a table of
-                    the source.
+                  description: Accepts what the check reports as needing consent, and definitions that two versions print
+                    differently.
                   type: boolean
                 offline:
                   description: For a source without logical replication. Writes stop for as long as the cut-over copies the
@@ -153,6 +153,38 @@ spec:
                     minLength: 1
                     pattern: ^[^\x00]+$
                     type: string
+                exclude:
+                  description: What the import leaves out. `status.findings` proposes entries. They cannot change once the
+                    copy has begun.
+                  type: object
+                  properties:
+                    schemas:
+                      description: Schemas, with everything in them.
+                      maxItems: 1000
+                      type: array
+                      x-kubernetes-list-type: set
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                    tables:
+                      description: Each is `schema.table`, or the name of a table in `public`.
+                      maxItems: 1000
+                      type: array
+                      x-kubernetes-list-type: set
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                    extensions:
+                      description: Extensions, with their tables.
+                      maxItems: 1000
+                      type: array
+                      x-kubernetes-list-type: set
+                      items:
+                        maxLength: 255
+                        minLength: 1
+                        type: string
                 passwords:
                   description: The passwords of further roles of the source. Their clients need them to go through a pooler.
                   required:
@@ -347,7 +379,7 @@ spec:
                   items:
                     type: string
                 warnings:
-                  description: Privileges and settings that were not copied.
+                  description: How the logins' privileges and settings differ on the target, and what was left out.
                   type: array
                   x-kubernetes-list-type: atomic
                   items:

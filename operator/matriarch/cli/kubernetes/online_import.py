@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.cluster import API, call, condition, get_cluster, is_true
@@ -17,6 +17,7 @@ from matriarch.common.progress import size
 from matriarch.decide.online_import.holds import is_finished, side_of
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY, VERIFY, can_request
 from matriarch.kube.client import Kube, Object
+from matriarch.postgres.providers import LeftOut
 from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 
@@ -45,12 +46,15 @@ class ImportArguments:
     yes: bool = False
     offline: bool = False
     rollback: bool = True
+    left_out: LeftOut | None = None
 
 
 def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, timeout: float | None = None) -> None:
     action = arguments.action
     found = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
     if found is not None and action in _QUESTIONS:
+        if action == "cutover":
+            terminal.warn(*status_of(found).get("warnings", ()))
         closing = status_of(found).get("closing", "") if action in ("cutover", "rollback") else ""
         terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
 
@@ -108,12 +112,12 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
     if not named:
         if action in ("check", "start") and arguments.source:
             return None
-        advice = f"Create one with `matriarch import start {name} --from URL`."
+        advice = f"Create one with `matriarch import start {name} --url URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
     found = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
     own, phase = found["metadata"]["name"], status_of(found).get("phase", "NotStarted")
     if arguments.source and arguments.source != await _source_of(kube, namespace, found):
-        raise Refused(f"Import {own} has another source. Leave out --from, or delete that Import.", reason="BadSpec")
+        raise Refused(f"Import {own} has another source. Leave out --url, or delete that Import.", reason="BadSpec")
     if not can_request(_STAGES.get(action, action), phase):
         raise Refused(f"`{action}` does not apply to Import {own} in phase {phase}.", reason="WrongImportPhase")
     return found
@@ -156,6 +160,7 @@ async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found
 def _spec(arguments: ImportArguments) -> Object:
     options = {
         "consent": arguments.yes and arguments.action == "start",
+        "exclude": arguments.left_out and {kind: sorted({*each}) for kind, each in asdict(arguments.left_out).items()},
         "offline": arguments.offline,
         "rollback": None if arguments.rollback else {"enabled": False},
     }

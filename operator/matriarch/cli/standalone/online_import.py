@@ -45,7 +45,8 @@ def run(action: str, source: str, target: str, options: Options, *, yes: bool, a
 
     def confirm(text: str) -> None:
         show_warnings()
-        terminal.note(terminal.printable(text))
+        for part in text.split("\n"):
+            terminal.note(terminal.printable(part))
         if not yes:
             _ask()
 
@@ -105,7 +106,7 @@ def show_verification(result: Verification, *, as_json: bool = False) -> None:
         f"Compared {result.schema_objects:,} schema entries, and {result.rows:,} rows in {result.tables} tables. "
         f"Differences: {len(result.differences) or 'none'}."
     )
-    terminal.show("Sequence values and materialized views' rows are not compared: a cut-over or rollback sets them.")
+    terminal.show("Sequences, materialized views and the tables of the pause are not compared: a switch sets them.")
 
 
 def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = True) -> None:

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.api.online_import import DEFAULT_WAL_CAP, Import, ImportRollback
+from matriarch.api.online_import import DEFAULT_WAL_CAP, Import, ImportExclusions, ImportRollback
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.units import quantity
@@ -33,7 +33,7 @@ class ImportCredentials:
 
     async def config(self, stored: Config | None) -> Config:
         spec, target, source = self._resource.spec, self._clusters["target"], self._clusters.get("source")
-        rollback = spec.rollback or ImportRollback()
+        rollback, exclude = spec.rollback or ImportRollback(), spec.exclude or ImportExclusions()
         poolers = [pooler for c in self._clusters.values() if (pooler := fill(c.name, c.spec).pooler)]
         return Config(
             source=await (self._superuser(source, stored.source if stored else None) if source else self._outside()),
@@ -47,6 +47,9 @@ class ImportCredentials:
             rollback_host=rollback.host,
             rollback_port=rollback.port,
             leave_behind=tuple(spec.leave_behind or ()),
+            exclude_schemas=tuple(exclude.schemas or ()),
+            exclude_tables=tuple(exclude.tables or ()),
+            exclude_extensions=tuple(exclude.extensions or ()),
             passwords={} if source else await self._given_passwords(),  # a cluster's verifiers are copied
             longest_drain=max((pooler.pause_timeout_milliseconds for pooler in poolers), default=0) / 1000,
         )

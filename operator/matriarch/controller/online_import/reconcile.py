@@ -46,6 +46,12 @@ async def reconcile_import(key: Key, env: Env) -> float | None:
     report = await objects.read_report()
     fields = report.status if report and report.status else status_of(found)
     if resource.metadata.deletion_timestamp and await _may_release(env, found, resource, report, fields):
+        if fields.get("phase") == "Finished" != resource.spec.stage:
+            message = (
+                f"The Import was deleted in stage {resource.spec.stage}. The {fields.get('writable')} stays in use."
+            )
+            is_unexpected = resource.spec.stage == "RolledBack" and fields.get("writable") == "target"
+            await env.recorder.record(found, "Finished", message, kind="Warning" if is_unexpected else "Normal")
         await objects.remove_worker()
         await set_finalizer(env, found, FINALIZER, present=False)
         notify_clusters(env, resource)
@@ -134,7 +140,7 @@ async def _may_release(env: Env, found: Object, resource: Import, report: Report
         return False
     message = (
         "The worker could not clean up both sides. A slot named import_… may still retain WAL: run "
-        f"`matriarch import cancel` or `finish` with --from and --to. {report.message if report else ''}"
+        f"`matriarch import cancel` or `finish` with --url and --to. {report.message if report else ''}"
     )
     await env.recorder.record(found, "CleanupIncomplete", message, kind="Warning")
     return True

@@ -32,6 +32,9 @@ _FIELDS_FOR_OPTIONS = {
     "pass --no-rollback": "set spec.rollback.enabled to false",
     "--no-rollback": "spec.rollback.enabled: false",
     "--offline": "spec.offline",
+    "--exclude-schema": "spec.exclude.schemas:",
+    "--exclude-table": "spec.exclude.tables:",
+    "--exclude-extension": "spec.exclude.extensions:",
     "--yes": "spec.consent",
     "If it needs another address or login, give that URL with --to-peer": "Set spec.rollback.host and port",
     " If it needs another address or login, give that URL with --from-peer.": "",
@@ -119,7 +122,7 @@ def _lines(lines: Iterable[str]) -> list[str]:
 
 def _text(message: object) -> str:
     """Replace advice for the command with advice for the resource."""
-    text = str(message)
+    text = str(message).replace("\n", " ")
     for option, replacement in _FIELDS_FOR_OPTIONS.items():
         text = text.replace(option, replacement)
     return text[:MAX_TEXT]

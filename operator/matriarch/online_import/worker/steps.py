@@ -29,6 +29,7 @@ from matriarch.online_import.side import DRIVER_ERRORS
 from matriarch.online_import.worker import reports
 from matriarch.online_import.worker.access import SideAccess
 from matriarch.online_import.worker.poolers import PoolerRouter
+from matriarch.postgres.providers import LeftOut
 
 OBSERVE_TIMEOUT = 30.0  # seconds
 
@@ -56,6 +57,7 @@ class ImportSteps:
         self._options = Options(
             offline=config.offline,
             rollback=config.rollback,
+            left_out=LeftOut(config.exclude_schemas, config.exclude_tables, config.exclude_extensions),
             source_conninfo=source.conninfo(target),
             target_conninfo=target.conninfo(source, config.rollback_host, config.rollback_port),
             passwords=config.passwords,
@@ -109,7 +111,7 @@ class ImportSteps:
         await self._record(reports.check_fields(report))
         await self._require_all_databases()
         if report.obstacles:
-            raise Refused(" ".join(map(str, report.obstacles)), reason=OBSTACLES)
+            raise Refused(report.refusal, reason=OBSTACLES)
 
     async def _start(self, phase: str, *, may_copy_again: bool) -> None:
         has_copy = phase in (Phase.FOLLOWING, Phase.COPIED)
@@ -118,8 +120,8 @@ class ImportSteps:
             nonlocal has_copy
             if has_copy and not may_copy_again:
                 raise Refused(text, reason=DIFFERS)
-            if not has_copy and not self.config.consent:
-                raise Refused(f"{text} Set spec.consent to true to accept this.", reason=CONSENT_REQUIRED)
+            if not has_copy:
+                self._require_consent(text)
             has_copy = False
 
         if phase == Phase.NOT_STARTED:
@@ -167,9 +169,13 @@ class ImportSteps:
         if left := [name for name in await self._source.other_databases() if name not in self.config.leave_behind]:
             raise Refused(
                 f"Only the source's application database is imported, and it also has {', '.join(left)}. List them in "
-                "spec.leaveBehind, and move them with `matriarch import start --from URL --to URL`.",
+                "spec.leaveBehind, and move them with `matriarch import start --url URL --to URL`.",
                 reason="OtherDatabases",
             )
+
+    def _require_consent(self, text: str) -> None:
+        if not self.config.consent:
+            raise Refused(f"Set spec.consent to true to accept this: {text}", reason=CONSENT_REQUIRED)
 
     def _require_same_stage(self) -> None:
         if self._request().stage != self._stage:
@@ -186,4 +192,11 @@ class ImportSteps:
     def _importer(self, confirm: Callable[[str], None] = lambda _: None) -> Importer:
         """By default, the stage in the spec is the consent."""
         servers = self._source.server, self._target.server
-        return Importer(*servers, self._options, tracker=self.tracker, router=self.router, confirm=confirm)
+        return Importer(
+            *servers,
+            self._options,
+            tracker=self.tracker,
+            router=self.router,
+            confirm=confirm,
+            confirm_definitions=self._require_consent,
+        )

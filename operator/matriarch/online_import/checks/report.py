@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+from copy import deepcopy
 from dataclasses import replace
 
-from matriarch.backup.postgresql.load.extension_steps import preloaded
 from matriarch.backup.postgresql.logical.properties import create_sql, read_properties
 from matriarch.backup.postgresql.subprocesses import tool_version
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
-from matriarch.online_import.catalog import IMPORTED_RELATION, names, read_tables, relations, user_object
-from matriarch.online_import.check_contents import about, check_contents
-from matriarch.online_import.check_servers import read_replication_facts, replication_obstacles
-from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options
+from matriarch.online_import.catalog import IMPORTED_RELATION, KEY_WATCH, names, read_tables, relations, user_object
+from matriarch.online_import.checks.contents import check_contents
+from matriarch.online_import.checks.exclusions import check_exclusions
+from matriarch.online_import.checks.search_path import failing_on_source, search_path_findings
+from matriarch.online_import.checks.servers import read_replication_facts, replication_obstacles
+from matriarch.online_import.checks.trial import not_checked, try_schema
+from matriarch.online_import.logins import compare_logins
+from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options, Phase, about
 from matriarch.online_import.replication import OWNER_CANNOT_APPLY, link_name
 from matriarch.online_import.roles import read_roles, renamed_roles
 from matriarch.online_import.settings import check_sender_settings, check_server_settings
 from matriarch.online_import.side import Side
-from matriarch.online_import.state import State
-from matriarch.postgres.config.preload import AT_START
+from matriarch.online_import.state import ImportRun, State
+from matriarch.postgres.providers import LeftOut
 
 OLDEST_SOURCE, OLDEST_TARGET = 13, 15
 
@@ -32,29 +36,31 @@ _OWNS_DATABASE = """
        AND has_database_privilege(oid, 'TEMP')
     FROM pg_database WHERE datname = current_database()
 """
-_EXTENSIONS = "SELECT extname, extversion, extnamespace::regnamespace::text FROM pg_extension ORDER BY 1"
-_INSTALLABLE = """
-    SELECT name, version FROM pg_available_extension_versions JOIN pg_available_extensions USING (name)
-    WHERE version = default_version AND ($1 OR trusted OR NOT superuser)
-"""
-_COLLATIONS = "SELECT collname FROM pg_collation WHERE collnamespace = 'pg_catalog'::regnamespace"
-_USED = "oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND deptype = 'n')"
 
 
-async def check(source: Side, target: Side, options: Options, state: State | None) -> CheckReport:
-    """`state` is that of an earlier copy in the target."""
-    findings, tables, size_bytes = _check_versions(source, target), [], 0
+async def check(run: ImportRun, earlier: State | None) -> CheckReport:
+    """`run` has the state that `start` would work with, and `earlier` is that of a copy in the target."""
+    source, target, options = run.source, run.target, run.options
+    findings, tables, size_bytes, proposed = _check_versions(source, target), [], 0, LeftOut()
     if not findings:  # The other checks need the catalogs of these versions.
+        findings, proposed = await check_exclusions(source, target, run.state)
         tables, size_bytes = await read_tables(source.session), await source.session.fetchval(_SIZE)
-        findings += await _check_pg_dump(source, target)
-        findings += [] if state else await _check_empty(target, size_bytes, options)
-        findings += await _check_roles(source, target, options)
-        findings += await _check_extensions(source, target)
-        findings += await _check_locale(source, target)
+        basics = await _check_pg_dump(source, target)
+        basics += [] if earlier else await _check_empty(target, size_bytes, options)
+        basics += await _check_roles(source, target, options)
+        basics += await check_contents(source, tables, offline=options.offline)
+        findings += basics + await _check_locale(source, target)
         findings += await check_server_settings(source, target)
         findings += await check_sender_settings(source, target, options)
-        findings += await check_contents(source, tables, offline=options.offline)
-        findings += await check_replication(source, target, options, state)
+        findings += await check_replication(source, target, options, earlier)
+        if run.state.phase != Phase.COPYING:
+            findings += await compare_logins(run)
+        else:
+            tried, expressions = [not_checked("of other obstacles")], await failing_on_source(source)
+            if all(finding.severity != "obstacle" for finding in basics):
+                trial = replace(run, state=replace(deepcopy(run.state), omissions=[]), is_trial=True)
+                tried, expressions = await try_schema(trial, expressions, has_copy=earlier is not None)
+            findings += tried + await search_path_findings(source, expressions)
     return CheckReport(
         source_version=source.major,
         target_version=target.major,
@@ -63,6 +69,7 @@ async def check(source: Side, target: Side, options: Options, state: State | Non
         findings=tuple(findings),
         rollback_available=all(f.reason not in (NO_ROLLBACK, Reason.VERSION_UNSUPPORTED) for f in findings),
         closing=guard.CLOSING,
+        proposed_options=proposed.arguments,
     )
 
 
@@ -117,7 +124,9 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
         Finding("consent", "OwnerIsSuperuser", "These owners are superusers only on the target", fix),
         [r.name for r in roles if r.owns and not r.superuser and r.name in existing and existing[r.name].superuser],
     )
-    triggers = await names(source.session, f"SELECT evtname FROM pg_event_trigger o WHERE {user_object('o')}")
+    triggers = await names(
+        source.session, f"SELECT evtname FROM pg_event_trigger o WHERE {user_object('o')} AND evtname <> '{KEY_WATCH}'"
+    )
     if target.superuser:
         message = "Event triggers are copied, and also run for the DDL of the target's superusers"
         return found + about(
@@ -131,36 +140,6 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
         Finding("obstacle", "MissingRoles", "The target's login cannot create or act as these roles", fix),
         [r.name for r in roles if (r.owns and r.name not in usable if r.name in existing else not may_create)],
     )
-
-
-async def _check_extensions(source: Side, target: Side) -> list[Finding]:
-    installed = await target.session.fetch(_EXTENSIONS)
-    versions = {row[0]: row[1] for row in (*await target.session.fetch(_INSTALLABLE, target.superuser), *installed)}
-    schemas = {name: schema for name, _, schema in installed}
-    needed = await source.session.fetch(_EXTENSIONS)
-    fix = "Install them on the target, or drop them on the source."
-    unloaded = set(AT_START) - await preloaded(target.session) if target.superuser else ()
-    preload = "Add them to its shared_preload_libraries (in Kubernetes, to a Database's extensions)."
-    return [
-        *about(
-            Finding("obstacle", "LibraryNotLoaded", "The target has not preloaded these extensions", preload),
-            [name for name, _, _ in needed if name in unloaded],
-        ),
-        *about(
-            Finding("obstacle", "MissingExtension", "The target cannot create these extensions", fix),
-            [name for name, _, _ in needed if name not in versions],
-        ),
-        *about(
-            Finding(
-                "obstacle", "ExtensionSchema", "The target has these extensions in another schema", "Drop them there."
-            ),
-            [name for name, _, schema in needed if schemas.get(name, schema) != schema],
-        ),
-        *about(
-            Finding("warning", "ExtensionVersion", "Extensions change their version"),
-            [f"{name} {old} to {versions[name]}" for name, old, _ in needed if versions.get(name, old) != old],
-        ),
-    ]
 
 
 async def _check_locale(source: Side, target: Side) -> list[Finding]:
@@ -177,10 +156,7 @@ async def _check_locale(source: Side, target: Side) -> list[Finding]:
     elif old != new:
         message = f"The default collation changes from {old} to {new}, so text may sort differently."
         found.append(Finding("consent", "DefaultCollation", message, fix))
-    used = await names(source.session, f"{_COLLATIONS} AND {_USED}")
-    fix = "Install those locales there, and run pg_import_system_collations('pg_catalog')."
-    missing = sorted(set(used).difference(await names(target.session, _COLLATIONS)))
-    return found + about(Finding("obstacle", "MissingCollation", "The target lacks these collations", fix), missing)
+    return found
 
 
 async def check_replication(source: Side, target: Side, options: Options, state: State | None) -> list[Finding]:
@@ -195,6 +171,9 @@ async def check_replication(source: Side, target: Side, options: Options, state:
     restricted = await relations(source.session, OWNER_CANNOT_APPLY)
     found += about(Finding("warning" if target.superuser else "obstacle", "AppliedAsSuperuser", message), restricted)
     back += [] if source.superuser else about(Finding("obstacle", "AppliedAsSuperuser", message), restricted)
+    if not back:
+        message = "The source cannot apply changes, because these need a search path"
+        back = about(Finding("obstacle", "FunctionSearchPath", message), await failing_on_source(source))
     if not options.rollback:
         back = [Finding("warning", NO_ROLLBACK, "It is switched off.")]
     found += [Finding("warning", NO_ROLLBACK, f"A rollback will not be possible. {f.message}", f.fix) for f in back]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+import asyncpg
+
 from matriarch.online_import.model import Finding
 from matriarch.online_import.side import Side
 
@@ -12,9 +14,6 @@ _FACTS = """
     SELECT current_setting('wal_level') AS wal_level,
         rolsuper OR rolreplication OR EXISTS (
             SELECT FROM pg_roles WHERE rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE')) AS may_publish,
-        rolsuper OR EXISTS (
-            SELECT FROM pg_roles WHERE rolname = 'pg_create_subscription' AND pg_has_role(oid, 'USAGE')
-        ) AS may_subscribe,
         current_setting('max_replication_slots')::int
             - (SELECT count(*) FROM pg_replication_slots WHERE NOT starts_with(slot_name, $1)) AS free_slots,
         current_setting('max_wal_senders')::int
@@ -47,7 +46,21 @@ class ReplicationFacts:
 async def read_replication_facts(side: Side, conninfo: str | None, own_slot: str) -> ReplicationFacts:
     (row,) = await side.session.fetch(_FACTS, own_slot)
     has_password = "password" in conninfo if conninfo else bool(side.server.password)
-    return ReplicationFacts(side.name, side.superuser, has_password, **dict(row))
+    return ReplicationFacts(
+        side.name, side.superuser, has_password, may_subscribe=side.superuser or await _may_subscribe(side), **dict(row)
+    )
+
+
+async def _may_subscribe(side: Side) -> bool:
+    """Try it, because providers permit it through roles of their own. The statement opens no connection."""
+    try:
+        async with side.rolled_back():
+            await side.session.execute(
+                "CREATE SUBSCRIPTION import_trial CONNECTION 'password=none' PUBLICATION trial WITH (connect = false)"
+            )
+    except (asyncpg.InsufficientPrivilegeError, asyncpg.FeatureNotSupportedError, asyncpg.RaiseError):
+        return False
+    return True
 
 
 def replication_obstacles(publisher: ReplicationFacts, subscriber: ReplicationFacts) -> Iterator[Finding]:

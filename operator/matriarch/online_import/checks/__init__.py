@@ -1,0 +1,1 @@
+"""The checks before an import. They leave both databases as they were."""

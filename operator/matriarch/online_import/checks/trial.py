@@ -1,0 +1,118 @@
+"""Create the roles and the schema in the target as `start` would, compare both sides, and roll everything back."""
+
+from __future__ import annotations
+
+import asyncpg
+
+from matriarch.common.error_text import safe_error_text
+from matriarch.common.errors import Refused
+from matriarch.online_import import description, paused_tables, schema, scope
+from matriarch.online_import.catalog import kept
+from matriarch.online_import.checks.search_path import TableExpression, fails_on_target
+from matriarch.online_import.dump import Definition, dump_schema
+from matriarch.online_import.logins import compare_logins
+from matriarch.online_import.model import DIFFERS, Finding, about
+from matriarch.online_import.roles import copy_roles
+from matriarch.online_import.side import LOCK_CLASS, is_transient
+from matriarch.online_import.state import ImportRun
+from matriarch.postgres.providers import LeftOut
+from matriarch.sql.catalog import read_tables
+
+_MOST_ERRORS = 3  # Later ones mostly follow from the first.
+_EXTENSIONS = f"SELECT extname, extversion, extnamespace::regnamespace::text FROM pg_extension o WHERE {kept('o')}"
+
+
+def not_checked(cause: str) -> Finding:
+    return Finding("warning", "NotChecked", f"The schema was not checked on the target, because {cause}.")
+
+
+async def try_schema(
+    run: ImportRun, expressions: list[TableExpression], *, has_copy: bool
+) -> tuple[list[Finding], list[TableExpression]]:
+    """Return the findings, and those of the expressions that were not seen to work on the target."""
+    source, target = run.source, run.target
+    try:
+        before_rows, after_rows = await dump_schema(run)
+        async with target.rolled_back():
+            if not await target.session.fetchval(f"SELECT pg_try_advisory_xact_lock({LOCK_CLASS}, 0)"):
+                return [not_checked("another command is working on it")], expressions
+            if has_copy:
+                await schema.empty_target(target)
+            await copy_roles(run)
+            await schema.prepare_schemas(run)
+            rejected = await _load(run, [*before_rows, *sorted(after_rows, key=lambda each: each.kind != "index")])
+            found = rejected + await _compare_extensions(run)
+            if rejected:
+                return found, expressions
+            found += await _compare(run)
+            return found, [each for each in expressions if await fails_on_target(source, target, each)]
+    except asyncpg.OutOfMemoryError:
+        return [not_checked("one transaction cannot lock all of it (max_locks_per_transaction)")], expressions
+    except (asyncpg.ObjectNotInPrerequisiteStateError, asyncpg.DeadlockDetectedError):
+        return [not_checked("its objects are in use")], expressions
+    except asyncpg.InsufficientPrivilegeError as error:
+        return [_rejection("the roles or their privileges", error)], expressions
+    except Refused as error:
+        return [Finding("obstacle", error.reason, str(error))], expressions
+
+
+async def _load(run: ImportRun, definitions: list[Definition]) -> list[Finding]:
+    found: list[Finding] = []
+    batches = schema.in_batches(definitions)
+    while batches and len(found) < _MOST_ERRORS:
+        batch = batches.pop(0)
+        try:
+            async with run.target.session.transaction():
+                await schema.create(run, batch)
+        except asyncpg.PostgresError as error:
+            if is_transient(error) or isinstance(error, asyncpg.OutOfMemoryError):
+                raise
+            if len(batch) > 1:
+                batches[:0] = [[each] for each in batch]
+            else:
+                found.append(_rejection(batch[0].name, error))
+    return found
+
+
+def _rejection(name: str, error: asyncpg.PostgresError) -> Finding:
+    text, (kind, _, extension) = safe_error_text(error), name.partition(" ")
+    reason, fix = "SchemaRejected", "Give the target what it lacks, or change or leave out the object."
+    if "shared_preload_libraries" in str(error):
+        reason, fix = "LibraryNotLoaded", "Preload it there (in Kubernetes, add it to a Database's extensions)."
+    elif kind == "extension":
+        reason, fix = "MissingExtension", f"Create it there beforehand, or add {LeftOut(extensions=(extension,))}"
+    elif text.startswith("collation "):
+        reason, fix = (
+            "MissingCollation",
+            "Install that locale there, and run pg_import_system_collations('pg_catalog').",
+        )
+    return Finding("obstacle", reason, f"The target rejects {name}: {text}.", fix)
+
+
+async def _compare(run: ImportRun) -> list[Finding]:
+    source, target, state = run.source, run.target, run.state
+    await scope.leave_out(target, state.left_out)
+    ours, theirs = await description.describe_both(run)
+    differences = description.differences(ours, theirs, description.equivalents(ours, theirs))
+    found = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
+    for rows in await paused_tables.filled_configuration(source):
+        table, writable = rows.table, "(nspname, relname) = ($1, $2) AND has_table_privilege(c.oid, 'INSERT')"
+        there = await read_tables(target.session, writable, table.schema, table.name)
+        if not there or not set(table.copied_columns) <= set(there[0].copied_columns):
+            message = f"The target's {table} lacks columns of the source's, or its login cannot write to it."
+            fix = f"Use a superuser and the same version of the extension, or add {LeftOut(tables=(str(table),))}"
+            found.append(Finding("obstacle", "ExtensionRows", message, fix))
+    found += [Finding("warning", "NotCopied", text) for text in (*state.warnings, *state.omissions)]
+    return found + await compare_logins(run)
+
+
+async def _compare_extensions(run: ImportRun) -> list[Finding]:
+    there = {row[0]: row for row in await run.target.session.fetch(_EXTENSIONS)}
+    pairs = [(row, there[row[0]]) for row in await run.source.session.fetch(_EXTENSIONS) if row[0] in there]
+    moved = Finding(
+        "obstacle", "ExtensionSchema", "The target has these extensions in another schema", "Drop them there."
+    )
+    return about(moved, [old[0] for old, new in pairs if old[2] != new[2]]) + about(
+        Finding("warning", "ExtensionVersion", "Extensions change their version"),
+        [f"{old[0]} {old[1]} to {new[1]}" for old, new in pairs if old[1] != new[1]],
+    )
