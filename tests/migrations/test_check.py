@@ -7,11 +7,11 @@ import socket
 
 import pytest
 
-from dev import conda
+from dev import conda, s3
 from dev.host import PROJECT, run
 from matriarch.migrations.comparison.scratch import Scratch
 from tests.install.test_release import ACTIONLINT
-from tests.migrations.checks import check, matriarch
+from tests.migrations.checks import check, deploy, matriarch
 
 SECRET = "ada@example.org"
 START = f"""
@@ -104,6 +104,20 @@ def test_a_physical_backup_is_checked_as_the_role_that_migrates(postgresql, serv
     matriarch(postgresql, "backup", *source, "--store", "store")
     ((name,),) = postgresql.sql("SELECT current_database()")
     check(postgresql, "--store", "store", "--database", name, reason="DestructiveMigration")
+
+
+def test_a_bucket_is_checked_with_the_backup_of_a_deploy(sqlite, monkeypatch):
+    sqlite.prepare(START, "ALTER TABLE guest ADD age integer")
+    with s3.temporary(sqlite.root / "s3") as server:
+        server.make_bucket("backups")
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", server.access_key)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", server.secret_key)
+        monkeypatch.setenv("AWS_DEFAULT_REGION", s3.REGION)
+        monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        store = ("--store", "s3://backups/shop", "--endpoint", server.endpoint, "--scratch", sqlite.root)
+        backup = deploy(sqlite, *store, "--rehearse")["backup"]
+        report = check(sqlite, *store, "--backup", backup)
+    assert (report["backup"], report["pending"]) == (backup, ["2"])
 
 
 def test_the_recipe_passes_actionlint(tmp_path):

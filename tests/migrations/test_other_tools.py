@@ -95,7 +95,8 @@ def test_django_works_with_settings_that_ignore_the_url(app):
 
 def test_a_prisma_8_project_is_recognised(app, monkeypatch):
     def plan(name, fields, *options):
-        (app.root / "contract.prisma").write_text(f"// use prisma-8\nmodel guest {{\n id Int @id\n {fields}\n}}\n")
+        header = "// use prisma-8\n" + "capabilities {\n+postgres17\n+postgresDriver\n}" * (app.engine == "postgresql")
+        (app.root / "contract.prisma").write_text(f"{header}\nmodel guest {{\n id Int @id\n {fields}\n}}\n")
         run("node_modules/.bin/prisma", "contract", "emit")
         run("node_modules/.bin/prisma", "migration", "plan", "--name", name, *options)
 
@@ -110,7 +111,8 @@ def test_a_prisma_8_project_is_recognised(app, monkeypatch):
     plan("first", "mail String @unique\n note String")
     deploy(app, "--store", "store")
     app.sql(GUESTS)
-    plan("second", "mail String @unique", "--from", next(app.root.glob("migrations/app/*first")).name)
+    consent = ("--delete", "guest.note") if app.engine == "postgresql" else ()  # The release candidate does not ask.
+    plan("second", "mail String @unique", "--from", next(app.root.glob("migrations/app/*first")).name, *consent)
     dropping_the_note_needs_an_allowance(app)
 
 
