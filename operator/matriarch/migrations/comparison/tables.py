@@ -64,7 +64,8 @@ class Comparison:
         taken = by_id.keys() & {table.state.id for table in self._watched}
         by_label = {state.label: state for state in states if state.id not in taken}
         labels = {table.state.label for table in self._watched}
-        added = [state for state in by_label.values() if state.label not in labels and not state.is_partition]
+        newly_named = [state for state in states if state.label not in labels and not state.is_partition]
+        added = [state for state in newly_named if state.id not in taken]
         for table in list(self._watched):
             label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
             if new is not None and label in untouched:
@@ -75,7 +76,8 @@ class Comparison:
             if new is None and (new := await self._find_copy(reader, table, added)):
                 added.remove(new)
             if new is not None:
-                await self._compare_table(reader, table, new, hints, found, added=added)
+                others = [state for state in newly_named if state is not new]
+                await self._compare_table(reader, table, new, hints, found, added=others)
                 found.losses += _not_disproved(suspected, found, hints)
                 continue
             self._watched.remove(table)
