@@ -214,29 +214,6 @@ class DrillOptions(StoreOptions):
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
-class UndoOptions(StoreOptions):
-    name: Name = None
-    since: Annotated[str, typer.Option(help="List commits newer than a duration such as 2h, or than a time.")] = "1h"
-    transaction: Annotated[
-        int | None, typer.Option(metavar="ID", help="Show what undoing this transaction would change.")
-    ] = None
-    apply: Annotated[bool, typer.Option("--apply", help="Revert the transaction, after a restore point.")] = False
-    skip_conflicts: Annotated[
-        bool, typer.Option("--skip-conflicts", help="Leave conflicting values as they are, and revert the rest.")
-    ] = False
-    skip_table: Annotated[
-        list[str] | None, typer.Option(help="Keep the transaction's changes to this table. Can be repeated.")
-    ] = None
-    limit: Annotated[int, typer.Option(min=1, max=10_000, help="Most transactions, rows or conflicts to show.")] = 20
-    url: Annotated[str | None, typer.Option(help="A superuser's URL of the primary, without Kubernetes.")] = None
-    folder: Annotated[
-        Path | None, typer.Option(help="Directory with space for a copy of the data. Defaults to the temporary one.")
-    ] = None
-    timeout: Timeout = 6 * 3600.0
-    namespace: Namespace = None
-
-
-@dataclass(frozen=True, kw_only=True, repr=False)
 class VerifyOptions(CatalogOptions):
     backup_id: Annotated[
         str | None, typer.Option("--backup", help="Verify only this backup: name, ID, backup-DATE-IDPREFIX, or latest.")
