@@ -198,3 +198,10 @@ def test_roles_audit_log_and_links_to_other_servers_stay_behind(source, target, 
     nothing = "SELECT subname FROM pg_subscription; TABLE pg_publication; TABLE due; TABLE audit.audit_log"
     assert staging(target, f"INSERT INTO visit VALUES (1, ''); {nothing}") == []
     assert traces(target, secret) == []
+
+
+def test_real_data_does_not_replace_a_scrubbed_copy_without_a_question(target, secret, command):
+    matriarch(*command())
+    with pytest.raises(CommandError, match="--scrub"):
+        matriarch(*command()[:5])
+    assert traces(target, secret) == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import subprocess
 from pathlib import Path
 
 import apsw
@@ -120,3 +121,16 @@ def test_the_default_source_is_the_database_of_the_project(monkeypatch):
     monkeypatch.delenv("DATABASE_URL", raising=False)
     Path(".env").write_text("DATABASE_URL=file:./shop.db")
     assert matriarch("copy", "--to", f"file:{COPY}")["rows"] == 6
+
+
+def test_real_data_replaces_a_scrubbed_copy_only_after_confirmation(capsys):
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    copy()
+    unscrubbed = ("copy", "--url", "file:shop.db", "--to", f"file:{COPY}")
+    with pytest.raises(CommandError, match="--scrub"):
+        matriarch(*unscrubbed)
+    assert traces() == []
+    assert ".gitignore" not in capsys.readouterr().out
+    matriarch(*unscrubbed, "--yes")
+    matriarch(*unscrubbed)
+    assert ".gitignore" in capsys.readouterr().out

@@ -55,14 +55,14 @@ _SOURCE_ONLY_SETTING = re.compile(r"role|default_transaction_read_only|(matriarc
 
 
 async def check_destination(
-    server: Server, source: DatabaseIdentity, source_major: int, *, confirmed: bool
+    server: Server, source: DatabaseIdentity, source_major: int, *, scrubs: bool, confirmed: bool
 ) -> tuple[Server, ServerFacts]:
     """Return the server with a database that exists, and its facts. Raises MatriarchError, or NeedsConfirmation."""
     assert server.database is not None
     try:
         async with server.session(server.database, name=SESSION_NAME) as session:
             facts = await read_server_facts(session)
-            (await read_destination(session)).check(source, server.address, confirmed=confirmed)
+            (await read_destination(session)).check(source, server.address, scrubs=scrubs, confirmed=confirmed)
     except NoDatabase:
         name, server = server.database, replace(server, settings={**server.settings, "dbname": "postgres"})
         async with server.session("postgres", name=SESSION_NAME) as session:
@@ -91,7 +91,9 @@ async def copy(request: CopyRequest, database: Database, destination: Server) ->
     assert destination.database is not None
     origin = request.backup.body.origin
     source = DatabaseIdentity(origin.system_identifier, database.name)
-    server, facts = await check_destination(destination, source, origin.major, confirmed=request.confirmed)
+    server, facts = await check_destination(
+        destination, source, origin.major, scrubs=request.scrub is not None, confirmed=request.confirmed
+    )
     task = RestoreTask(backup=request.backup.body.name, mode="in-place", restore_id="copy")
     restore = RestoreRequest(
         store=request.store, servers=[server], keys=(), task=task, tracker=request.tracker, stop=request.stop
@@ -110,7 +112,12 @@ class _CopySteps(SchemaRestore):
     async def _read_scope(self) -> tuple[RestoreScope, list[SchemaObject]]:
         await self._session.execute(adopt_sql({"client_connection_check_interval": "1s"}))  # to roll back after a kill
         destination = await read_destination(self._session)  # again, now that the restore lock is held
-        destination.check(self._source, self._server.address, confirmed=self._request.confirmed)
+        destination.check(
+            self._source,
+            self._server.address,
+            scrubs=self._request.scrub is not None,
+            confirmed=self._request.confirmed,
+        )
         self._owner = await self._session.fetchval(_OWNER)
         roles = CopyRoles(self._owner, await target.roles(self._session))
         self._loader = partial(CopyLoader, roles=roles, for_scrub=self._request.scrub is not None)
@@ -139,7 +146,7 @@ class _CopySteps(SchemaRestore):
         loaded = await self._compare(scope, untouched | loader.without_rows)
         if self._request.scrub is not None:
             await self._scrub(self._request.scrub, loader)
-        mark = (await read_destination(self._session)).mark_sql()
+        mark = (await read_destination(self._session)).mark_sql(scrubbed=self._request.scrub is not None)
         last = [*await self._database_statements(), *await self._names(_STOP_PARTMAN), mark]
         self.warnings += await loader.finish(last)
         if (await read_destination(self._session)).copied_schemas is None:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from matriarch.backup.postgresql.owner.replaced import SchemaObject, read_objects
 from matriarch.backup.postgresql.owner.schemas import read_schemas
-from matriarch.copies.request import NeedsConfirmation, source_error
+from matriarch.copies.request import NOT_COPIED, WAS_SCRUBBED, NeedsConfirmation, source_error
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.server import Session
 
@@ -22,6 +22,7 @@ OPERATOR_SCHEMAS = frozenset(("matriarch_monitor", "matriarch_pooler", "matriarc
 """These belong to a server, and are neither copied nor replaced."""
 
 _MARK = "Made by matriarch copy: "
+_SCRUBBED = f"{_MARK}scrubbed"
 _DATABASE = """
     SELECT system_identifier::text, datname, oid, coalesce(shobj_description(oid, 'pg_database'), '')
     FROM pg_control_system(), pg_database WHERE datname = current_database()
@@ -54,21 +55,23 @@ class Destination:
                     return list(json.loads(line.removeprefix(self._prefix)))
         return None
 
-    def check(self, source: DatabaseIdentity, address: str, *, confirmed: bool) -> None:
+    def check(self, source: DatabaseIdentity, address: str, *, scrubs: bool, confirmed: bool) -> None:
         """Raise Refused or NeedsConfirmation."""
         where, copied = f"Database {self.identity.name} at {address}", self.copied_schemas
         if self.identity == source:
             raise source_error(where)
+        if _SCRUBBED in self.comment and not scrubs and not confirmed:
+            raise NeedsConfirmation(f"{where} {WAS_SCRUBBED}")
         others = sorted({each.schema for each in self.objects}.difference(copied or ()))
         if self.has_large_objects and copied is None:
             others.append("large objects")
         if others and not confirmed:
-            raise NeedsConfirmation(f"{where} has data in {', '.join(others)}")
+            raise NeedsConfirmation(f"{where} has data in {', '.join(others)}, {NOT_COPIED}")
 
-    def mark_sql(self) -> str:
+    def mark_sql(self, *, scrubbed: bool) -> str:
         lines = [line for line in self.comment if not line.startswith(_MARK)]
         schemas = sorted({"public", *(each.schema for each in self.objects)})
-        comment = "\n".join([*lines, self._prefix + json.dumps(schemas)])
+        comment = "\n".join([*lines, self._prefix + json.dumps(schemas), *([_SCRUBBED] if scrubbed else [])])
         return f"COMMENT ON DATABASE {quote(self.identity.name)} IS {literal(comment)}"
 
 

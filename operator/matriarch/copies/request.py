@@ -12,6 +12,9 @@ from matriarch.copies.script import ScrubScript
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 
+NOT_COPIED = "which `matriarch copy` did not create"
+WAS_SCRUBBED = "is a scrubbed copy, and without --scrub it gets the real data"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CopyRequest:
@@ -24,10 +27,10 @@ class CopyRequest:
 
 
 class NeedsConfirmation(Refused):
-    """The destination has data that no copy put there. The message is the question to ask."""
+    """Replacing the destination would lose or expose data. The message is the question to ask."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"{what}, which `matriarch copy` did not create. Replace it?", reason=Reason.TARGET_NOT_EMPTY)
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"{problem}. Replace it?", reason=Reason.TARGET_NOT_EMPTY)
 
 
 def source_error(destination: str) -> Refused:

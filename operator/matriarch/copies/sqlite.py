@@ -12,6 +12,7 @@ import contextlib
 import os
 import zlib
 from pathlib import Path
+from typing import NamedTuple
 
 from matriarch.backup.sqlite import in_use
 from matriarch.backup.sqlite.replace import replace_database
@@ -19,7 +20,7 @@ from matriarch.backup.sqlite.restore import check_counts, download, staging_file
 from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt
-from matriarch.copies.request import CopyRequest, NeedsConfirmation, source_error
+from matriarch.copies.request import NOT_COPIED, WAS_SCRUBBED, CopyRequest, NeedsConfirmation, source_error
 from matriarch.copies.sqlite_scrub import scrub
 from matriarch.sql.sqlite import database
 
@@ -27,48 +28,58 @@ _JOURNAL_FORMAT, _APPLICATION_ID = 18, 68  # offsets in the file's header
 _ROLLBACK_JOURNAL, _NO_ID = b"\1\1", bytes(4)
 
 
-def check_destination(path: Path, source: Path, *, is_live: bool, confirmed: bool) -> None:
+def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, confirmed: bool) -> None:
     """Raise Refused or NeedsConfirmation. Unless it `is_live`, the source may be on another machine."""
     with database.translate_errors(path):
         if not path.exists():
             return
         require_file(path)
         with path.open("rb") as file:
-            is_copy = os.pread(file.fileno(), 4, _APPLICATION_ID) == _mark(path.resolve())
+            mark, marks = os.pread(file.fileno(), 4, _APPLICATION_ID), _marks(path.resolve())
+        is_copy = mark in marks
         if (is_live or not is_copy) and os.access(source, os.F_OK) and path.samefile(source):
             raise source_error(str(path))
         in_use.require_unused(path.resolve())
+    if mark == marks.scrubbed and not scrubs and not confirmed:
+        raise NeedsConfirmation(f"{path} {WAS_SCRUBBED}")
     if is_copy or confirmed:
         return
     with contextlib.suppress(Corrupt), database.open_database(path) as connection:
         if database.is_empty(connection):
             return
-    raise NeedsConfirmation(f"{path} has data")
+    raise NeedsConfirmation(f"{path} has data, {NOT_COPIED}")
 
 
 def copy(request: CopyRequest, path: Path, scratch: Path | None) -> None:
     """Raises MatriarchError, leaving the destination as it was."""
     assert request.backup.body.sqlite is not None
     path, source = path.resolve(), Path(request.backup.body.sqlite.path)
+    marks, scrubs = _marks(path), request.scrub is not None
     with staging_file(path) as (staged, file):
         if request.scrub is None:
             download(request.store, request.backup, file, request.tracker, request.stop)
         else:
             _write_scrubbed(request, staged, file.fileno(), scratch)
         application_id = os.pread(file.fileno(), 4, _APPLICATION_ID)
-        if application_id == _mark(path) and source == path:  # a backup of this very copy
+        if application_id in marks and source == path:  # a backup of this very copy
             raise source_error(str(path))
-        if application_id in (_NO_ID, _mark(source)):
-            os.pwrite(file.fileno(), _mark(path), _APPLICATION_ID)
+        if application_id in (_NO_ID, *_marks(source)):
+            os.pwrite(file.fileno(), marks.scrubbed if scrubs else marks.plain, _APPLICATION_ID)
         else:
             request.tracker.warnings.append("The database has its own application_id, so a refresh needs --yes.")
         request.stop.check()
-        check_destination(path, source, is_live=False, confirmed=request.confirmed)
+        check_destination(path, source, is_live=False, scrubs=scrubs, confirmed=request.confirmed)
         replace_database(path, staged, keep_old=False)
 
 
-def _mark(path: Path) -> bytes:
-    return (zlib.crc32(b"matriarch copy " + os.fsencode(path)) | 1).to_bytes(4)
+class _Marks(NamedTuple):
+    plain: bytes
+    scrubbed: bytes
+
+
+def _marks(path: Path) -> _Marks:
+    number = zlib.crc32(b"matriarch copy " + os.fsencode(path)) | 1
+    return _Marks(number.to_bytes(4), (number ^ 2).to_bytes(4))
 
 
 def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder: Path | None) -> None:

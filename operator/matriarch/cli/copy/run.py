@@ -15,6 +15,7 @@ from matriarch.backup.postgresql.drill.server import temporary_folder
 from matriarch.backup.postgresql.dump.database import translate_errors
 from matriarch.cli import modes, terminal
 from matriarch.cli.copy.options import CopyOptions
+from matriarch.cli.project.files import warn_unless_ignored
 from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.standalone.transfer import Transfer
@@ -65,6 +66,8 @@ def copy(options: CopyOptions) -> None:
         scrubbed = f"then scrubbed with {options.scrub}" if options.scrub else "not scrubbed"
         text = f"Copied {result.source} to {where}: {result.tables} tables with {result.rows} rows, {scrubbed}."
     terminal.warn(*warnings)
+    if isinstance(to, Path) and not options.scrub:
+        warn_unless_ignored(to)
     facts = {"destination": where, "scrubbed": bool(options.scrub), "dry_run": options.dry_run, "warnings": warnings}
     terminal.show_result(asdict(result) | facts, printable(text), as_json=options.as_json)
 
@@ -105,6 +108,7 @@ class _CopyCommand:
             advice = "For a SQLite cluster, use --store" if options.name else "`matriarch move` converts SQLite"
             usage(f"The source and the copy must both be PostgreSQL, or both SQLite files. {advice}.")
         self._script = _read_script(options.scrub, for_sqlite=is_file) if options.scrub else None
+        self._scrubs = self._script is not None
         self._backup_id = options.backup_id or "latest"
         self._access = StoreAccess.for_reading(options, self._backup_id) if options.reads_backup else None
         self.tracker, self._stop = ProgressTracker(), self._access.stop if self._access else StopFlag()
@@ -131,11 +135,15 @@ class _CopyCommand:
         to, body = self.destination, backup.body
         if isinstance(to, Path):
             assert body.sqlite is not None
-            sqlite.check_destination(to, Path(body.sqlite.path), is_live=False, confirmed=self.confirmed)
+            sqlite.check_destination(
+                to, Path(body.sqlite.path), is_live=False, scrubs=self._scrubs, confirmed=self.confirmed
+            )
         else:
             name = _choose_database(backup, self._options.database).name
             source = DatabaseIdentity(body.origin.system_identifier, name)
-            await postgresql.check_destination(to, source, body.origin.major, confirmed=self.confirmed)
+            await postgresql.check_destination(
+                to, source, body.origin.major, scrubs=self._scrubs, confirmed=self.confirmed
+            )
         return CopyResult(body.name) if self._options.dry_run else await self._load(body.name, store, backup)
 
     def _find_backup(self, access: StoreAccess) -> tuple[Store, OpenedManifest]:
@@ -148,7 +156,7 @@ class _CopyCommand:
     async def _from_file(self, to: Path) -> CopyResult:
         source = sqlite_path(self._options.url or "")
         require_file(source)
-        sqlite.check_destination(to, source, is_live=True, confirmed=self.confirmed)
+        sqlite.check_destination(to, source, is_live=True, scrubs=self._scrubs, confirmed=self.confirmed)
         if self._options.dry_run:
             return CopyResult(str(source))
         async with self._temporary_store() as transfer:
@@ -163,7 +171,7 @@ class _CopyCommand:
                     raise Refused("--url must end with the name of the database to copy.", reason=Reason.BAD_SPEC)
                 async with server.session(name, name=postgresql.SESSION_NAME) as session:
                     source, major = await read_identity(session), session.get_server_version().major
-                await postgresql.check_destination(to, source, major, confirmed=self.confirmed)
+                await postgresql.check_destination(to, source, major, scrubs=self._scrubs, confirmed=self.confirmed)
                 label = f"{source.name} of {options.name}" if options.name else f"{source.name} at {server.address}"
                 if options.dry_run:
                     return CopyResult(label)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from matriarch.cli.settings.project import PRIVATE_FOLDER, make_private_folder
-from matriarch.cli.terminal import note, printable
+from matriarch.cli.terminal import note, printable, warn
 
 _HEADER = """\
 # Matriarch's settings. Commit this file, and keep secrets in .env or the environment.
@@ -21,6 +23,7 @@ _EXAMPLES = """
 
 # A copy off this machine, with BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY in .env:
 # BACKUP_S3_BUCKET=my-backups
+# BACKUP_S3_ENDPOINT=https://s3.example.com
 """
 _COPIES = ("**/*.before-restore-*", "**/.*.restoring-*")  # unencrypted, beside a SQLite file
 
@@ -56,3 +59,11 @@ def ignore(root: Path, private: Sequence[Path]) -> None:
             with path.open("ab") as file:
                 file.write((end if content else b"") + end.join([b"# Matriarch's keys and data", *missing, b""]))
             note(f"added {len(missing)} patterns to {path.name}")
+
+
+def warn_unless_ignored(path: Path) -> None:
+    """Warn if a file with real data could be committed. Git exits with 128 outside a repository."""
+    command = ["git", "check-ignore", "--quiet", "--", path.name]
+    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+        if subprocess.run(command, cwd=path.parent, capture_output=True, timeout=10, check=False).returncode == 1:
+            warn(printable(f"Git does not ignore {path}, which has real data. Add it to .gitignore."))

@@ -8,6 +8,7 @@ from matriarch.backup.sqlite import identity, in_use
 from matriarch.backup.sqlite import restore as restore_engine
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.project.files import warn_unless_ignored
 from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, printable, show, show_json, warn
@@ -79,6 +80,8 @@ def restore(url: str, options: RestoreOptions) -> None:
     )
     interrupted = "the database is either unchanged or completely restored"
     done = access.run(access.transfer(store).restore_file(path, task), interrupted=interrupted)
+    if not replaces:
+        warn_unless_ignored(path)
     warn(*access.tracker.warnings)
     if options.as_json:
         show_json(encode(done))
