@@ -51,3 +51,10 @@ def test_a_table_comes_from_the_only_database_of_the_backup(source, restore):
     source.sql("CREATE DATABASE staging")
     restore(source.url("app", "staging"), "--table", "note", "--into-schema", "old")
     assert source.sql("TABLE old.note", "app", "staging") == ["1"]
+
+
+def test_a_drill_queries_the_only_database(source, tmp_path):
+    source.create_database()
+    source.sql("CREATE TABLE note AS SELECT true AS kept")
+    matriarch("backup", "--url", source.url(), "--store", tmp_path)
+    assert matriarch("drill", "--store", tmp_path, "--query", "TABLE public.note")["queries"] == 1

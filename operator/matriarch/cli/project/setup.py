@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import secrets
 import sys
 from dataclasses import dataclass, field, replace
@@ -94,7 +95,10 @@ def _plan_database(project: Project, url: str | None, tool: ProjectTool | None, 
         usage(f"The saved settings are not overwritten. Set DATABASE_URL in .env, or edit {PROJECT_FILE}.")
     note(printable(f"Database:   {database.address}, from {found.origin}"))
     _require_reachable(found.url)
-    if saved is None and (found.variable is None or setting is not None):
+    is_unnamed = saved is None and found.variable is None and setting is None
+    if is_unnamed and url is None and re.fullmatch(r"sqlite:\./[-\w./]+", relative := _portable(found.url)):
+        new.settings["DATABASE_URL"] = f"${{DATABASE_URL:-{relative}}}"  # It is no secret, and a fresh clone needs it.
+    elif saved is None and (found.variable is None or setting is not None):
         path = project.path(setting) if setting else PRIVATE_FOLDER / "database-url"
         new.secrets[path], new.settings["DATABASE_URL_FILE"] = _portable(found.url), files.quote_value(str(path))
     elif found.variable not in (None, "DATABASE_URL"):

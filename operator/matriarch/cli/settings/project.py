@@ -134,7 +134,7 @@ class Project:
                 url, file = read_file(self.path(found)).decode(errors="replace").strip(), url
             except OSError as error:  # as in a fresh clone
                 if not quiet:
-                    warn(f"Cannot read DATABASE_URL_FILE, {quoted(url)}: {error.strerror}.")
+                    warn(f"Cannot read DATABASE_URL_FILE, {quoted(url)}: {error.strerror}. Set DATABASE_URL.")
                 return None
         try:
             if is_sqlite_url(url):

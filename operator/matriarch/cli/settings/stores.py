@@ -158,6 +158,8 @@ def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[st
         found.append(f"{name} is not a known setting, and is not used.{similar}")
     if replaced := sorted(_KNOWN.intersection(overridden)):
         found.append(f"Because --store is given, these settings are not used: {', '.join(replaced)}.")
+        if "BACKUP_S3_ACCESS_KEY" in replaced:
+            found[-1] += " The keys apply only to the bucket in BACKUP_S3_BUCKET."
     for name, needed in (
         ("BACKUP_S3_REGION", ("BACKUP_S3_BUCKET",)),
         ("BACKUP_S3_ENDPOINT", ("BACKUP_S3_BUCKET", "BACKUP_STORE")),

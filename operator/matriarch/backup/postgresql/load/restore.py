@@ -175,7 +175,8 @@ def _select_databases(opened: OpenedManifest, task: RestoreTask) -> list[Databas
     found = {d.name: d for d in opened.details.databases}
     if missing := [name for name in task.databases if name not in found]:
         raise Refused(
-            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}.",
+            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}. "
+            "To restore one under another name, end --to with that name.",
             reason=Reason.BAD_SPEC,
         )
     if task.databases:

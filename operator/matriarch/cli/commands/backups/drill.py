@@ -84,6 +84,8 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     async def work() -> tuple[DrillResult, str]:
         place = await asyncio.to_thread(access.open_cluster)
         found = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted, None)
+        names = [each.name for each in found.details.databases]
+        database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
         task = DrillTask(
             backup=found.body.name,  # pin the name, because another backup may become the latest
             method=found.body.kind,
@@ -91,7 +93,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
             manifest_sha256=found.manifest.sha256,
             archive=options.wal_archive,
             queries=tuple(
-                DrillQuery(name=str(number), sql=text, database=options.database)
+                DrillQuery(name=str(number), sql=text, database=database)
                 for number, text in enumerate(options.query or (), 1)
             ),
             amcheck="heapallindexed" if options.heapallindexed else "structure",

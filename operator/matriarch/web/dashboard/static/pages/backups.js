@@ -82,8 +82,8 @@ function keyFigures({ newestBackupAt, schedules, drills: [drill], windows }) {
     },
     {
       label: "Last drill",
-      value: drill?.result ?? "Never",
-      detail: drill ? time(drill.completed) : "no restore has been rehearsed",
+      value: drill?.result ?? "None recorded",
+      detail: drill ? time(drill.completed) : "only drills in Kubernetes are recorded",
       tone: drill && (drill.result === "Passed" ? "good" : "critical"),
     },
   ]);
