@@ -169,14 +169,23 @@ def test_the_text_decides_if_a_stored_procedure_commits(postgresql: Project) -> 
         (["DROP INDEX once; CREATE UNIQUE INDEX once ON t (a) WHERE b IS NULL"], ["t.once"]),
         ([rebuild("id integer, a text UNIQUE, b text, blank text")], ["t.t_pkey"]),
         ([rebuild(), "ALTER TABLE t RENAME a TO c", "CREATE UNIQUE INDEX other ON t (lower(c))"], []),
+        (["UPDATE t SET b = 'x'"], ["t.b"]),
+        (["UPDATE t SET b = 'b1' WHERE id > 0"], ["t.b"]),
+        (
+            [rebuild(values="id, a, coalesce(substr(b, 1, 1), 'b'), blank") + "CREATE UNIQUE INDEX once ON t (a)"],
+            ["t.b"],
+        ),
+        (["UPDATE t SET b = 'b1' WHERE b = 'b2' OR b IS NULL", "UPDATE t SET b = 'x', blank = 'x'"], []),
+        (["UPDATE t SET b = 'b1' WHERE id = 2", "UPDATE t SET b = coalesce(b, 'b1')"], []),
+        (["ALTER TABLE t ADD c text; UPDATE t SET c = b, b = 'x'"], []),
     ],
 )
-def test_a_lost_unique_index_stops_only_a_check(project: Project, files: list[str], expected: list[str]) -> None:
+def test_losses_that_stop_only_a_check(project: Project, files: list[str], expected: list[str]) -> None:
     project.prepare(START, *files)
     rehearsal = project.call(rehearse)
     check_rehearsal(rehearsal)
-    assert [loss.object_name for _, loss in rehearsal.unallowed([], unique=True)] == expected
-    check_rehearsal(rehearsal, [f"2:{name}" for name in expected], unique=True)
+    assert [loss.object_name for _, loss in rehearsal.unallowed([], strict=True)] == expected
+    check_rehearsal(rehearsal, [f"2:{name}" for name in expected], strict=True)
 
 
 def test_the_report_names_columns_and_constraints(project: Project) -> None:

@@ -44,6 +44,26 @@ def test_a_backup_shows_failures_and_losses_without_the_database(sqlite):
     assert not (sqlite.root / "dev.db").exists()
 
 
+def test_a_backup_from_before_the_last_deploy_states_its_limits(sqlite):
+    sqlite.prepare(START, "ALTER TABLE guest ADD age integer; ALTER TABLE guest DROP note")
+    options = ("--store", "store", "--allow-destructive", "2:guest.note")
+    deploy(sqlite, *options)
+    assert "take a new backup" in check(sqlite, "--store", "store", reason="DestructiveMigration")["error"]["message"]
+    sqlite.add("3", "ALTER TABLE guest DROP age")
+    assert ["guest.age" in line for line in check(sqlite, *options)["not_checked"]] == [True]
+    assert check(sqlite, "--url", sqlite.url)["not_checked"] == []
+
+
+@pytest.mark.parametrize("sql", ["DROP TABLE visit", "DROP TABLE visit; VACUUM"])
+def test_a_refused_deploy_suggests_a_rehearsal_before_an_allowance(sqlite, sql):
+    def advised(*options):
+        return re.findall(r"--[a-z-]+", deploy(sqlite, *options, reason="DestructiveMigration")["error"]["message"])
+
+    sqlite.prepare(START, sql)
+    assert advised("--no-backup") == ["--rehearse", "--allow-destructive"]
+    assert advised("--store", "store", "--rehearse") == ["--allow-destructive"]
+
+
 def test_a_url_is_copied_and_only_touched_tables_are_read(project, monkeypatch):
     read, store = set(), Scratch.store
     monkeypatch.setattr(

@@ -48,14 +48,14 @@ def differences(project: Project) -> list[Loss | ChangedRows]:
         (["DELETE FROM keyless WHERE n = 1; INSERT INTO keyless VALUES (1), (5)"], [Loss("Rows", "keyless", rows=1)]),
         (
             ["UPDATE t SET n = coalesce(n, 0); UPDATE keyless SET n = 2"],
-            [ChangedRows("keyless", 2, ("n",)), ChangedRows("t", 1, ("n",))],
+            [Loss("Overwritten", "keyless", "n"), ChangedRows("keyless", 2, ("n",)), ChangedRows("t", 1, ("n",))],
         ),
         (["UPDATE t SET id = id + 10; INSERT INTO t (id) VALUES (1)"], [ChangedRows("t", 3, ("id",))]),
         (["INSERT INTO t VALUES (1, 'z', 1) ON CONFLICT (id) DO UPDATE SET e = 'z'"], [ChangedRows("t", 1, ("e",))]),
         (["ALTER TABLE t ADD x text; UPDATE t SET x = e", "ALTER TABLE t DROP x"], []),
         (
             ["INSERT INTO t (id) VALUES (4)", "DELETE FROM t WHERE id = 4; UPDATE t SET n = 1"],
-            [ChangedRows("t", 2, ("n",))],
+            [Loss("Overwritten", "t", "n"), ChangedRows("t", 2, ("n",))],
         ),
         (
             ["INSERT INTO keyless SELECT id + 5 FROM t; DROP TABLE t", "DELETE FROM keyless WHERE n > 5"],
@@ -198,3 +198,29 @@ async def test_the_changes_of_another_program_are_compared(project: Project) -> 
         async with open_database(project.url) as copy:
             found = await comparison.compare(copy)
     assert (found.losses, found.changed) == ([Loss("Rows", "t", rows=1)], [ChangedRows("keyless", 2, ("n",))])
+
+
+@pytest.mark.parametrize(("added", "lost"), [(["n integer"], ["t.active"]), (["n integer", "enabled bool"], [])])
+async def test_another_program_renames_a_constant_column_only_within_its_type(
+    sqlite: Project, added: list[str], lost: list[str]
+) -> None:
+    sqlite.sql("CREATE TABLE t (id integer PRIMARY KEY, active bool); INSERT INTO t VALUES (1, true), (2, true)")
+    with open_comparison() as comparison:
+        async with open_database(sqlite.url) as copy:
+            await comparison.start(copy)
+        sqlite.sql("ALTER TABLE t DROP active;" + "".join(f"ALTER TABLE t ADD {each} DEFAULT 1;" for each in added))
+        async with open_database(sqlite.url) as copy:
+            found = await comparison.compare(copy)
+    assert [loss.object_name for loss in found.losses] == lost
+
+
+def test_dropped_objects_without_data_are_named(project: Project) -> None:
+    project.prepare(
+        START + "CREATE TABLE unused (n integer); ALTER TABLE t ADD blank text",
+        "CREATE TABLE late (a text, b text); ALTER TABLE t ADD late text; ALTER TABLE t DROP blank; DROP TABLE unused",
+        "ALTER TABLE late DROP b; ALTER TABLE late RENAME a TO c; ALTER TABLE late RENAME TO later",
+        REBUILD.format("id integer PRIMARY KEY, f text", "id, e"),
+        "DROP TABLE later; CREATE TABLE kept AS SELECT * FROM keyless; DROP TABLE keyless",
+    )
+    named = [{loss.object_name for loss in each.dropped_empty} for each in project.call(rehearse).migrations]
+    assert named == [{"t.blank", "unused"}, {"late.b"}, {"t.late"}, {"later"}]

@@ -36,7 +36,12 @@ def _normalize(name: str) -> str:
     return name.replace('"', "").lower().removeprefix("public.")
 
 
-def allow_advice(entries: Iterable[str]) -> str:
-    """`decide/migration/advice.py` rewords this sentence for a Migration."""
+def allow_advice(entries: Iterable[str], *, suggest_rehearsal: bool = False) -> str:
+    """`decide/migration/advice.py` rewords the plain advice for a Migration."""
     options = " ".join(f"--allow-destructive {shlex.quote(entry)}" for entry in dict.fromkeys(entries))
+    if suggest_rehearsal:
+        return (
+            "Deploy with --rehearse first: it lists every loss, and accepts data that was only moved. "
+            f"If the loss is intended, add {options} to the command."
+        )
     return f"If that is intended, add {options} to the command."

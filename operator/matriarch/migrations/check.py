@@ -25,6 +25,7 @@ _NO_ROWS = (
 )
 _NOTHING_NEW = "Destructive statements were not checked, because no migration is marked with --new."
 _NO_STATEMENTS = "Destructive changes were not checked, because a command shows them only on a database with rows."
+_MAY_BE_DEPLOYED = "If this is already deployed, take a new backup."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,9 +131,20 @@ def _judge(rehearsal: Rehearsal, options: CheckOptions, report: CheckReport) -> 
     report.rehearsal = rehearsal
     for migration in rehearsal.migrations:
         report.not_checked += [f"The rows of {table} cannot be read." for table in migration.not_compared]
+        if report.backup is not None:
+            report.not_checked += [
+                f"{migration.name} drops {dropped.describe()}, which is absent or empty in the backup. It may have "
+                "data by now."
+                for dropped in migration.dropped_empty
+            ]
     if (failure := rehearsal.failure) is not None:
         raise Refused(
             f"Migration {failure.migration} failed on the copy. {failure.error}.",
             reason=MigrationReason.REHEARSAL_FAILED,
         )
-    check_rehearsal(rehearsal, options.allow_destructive, unique=True)
+    try:
+        check_rehearsal(rehearsal, options.allow_destructive, strict=True)
+    except Refused as error:
+        if report.backup is None:
+            raise
+        raise Refused(f"{error} {_MAY_BE_DEPLOYED}", reason=error.reason) from error

@@ -42,7 +42,7 @@ class DeployResult:
 class DeployFailed(MatriarchError):  # noqa: N818 - named after the outcome
     """A migration started and did not finish. `result` says what was applied."""
 
-    def __init__(self, result: DeployResult, failure: Failure) -> None:
+    def __init__(self, result: DeployResult, failure: Failure, *, suggest_rehearsal: bool = False) -> None:
         earlier = f" Applied before it: {len(result.applied)} of {len(result.plan.pending)} pending migrations."
         fix = (
             "Repair the cause, then run `matriarch migrate resolve` with --rolled-back or --applied, or restore the "
@@ -51,7 +51,8 @@ class DeployFailed(MatriarchError):  # noqa: N818 - named after the outcome
             else "Deploy again."
         )
         if failure.unallowed:
-            fix = allow_advice(failure.unallowed) + (f" {fix}" if failure.needs_resolve else "")
+            advice = allow_advice(failure.unallowed, suggest_rehearsal=suggest_rehearsal and not failure.needs_resolve)
+            fix = f"{advice} {fix}" if failure.needs_resolve else advice
         super().__init__(f"Migration {failure.migration} failed. {failure.message}{earlier} {fix}")
         self.reason = failure.reason
         self.result = result
@@ -73,6 +74,7 @@ async def deploy(
     on_plan: Callable[[Plan], None] | None = None,
     before_changes: Callable[[Plan], Awaitable[Collection[str] | None]] | None = None,
     rehearses: bool = False,
+    suggest_rehearsal: bool = False,
 ) -> DeployResult:
     """Apply the pending migrations in order.
 
@@ -89,7 +91,8 @@ async def deploy(
         plan = await read_plan(database, source)
         if on_plan is not None:
             on_plan(plan)
-        check_plan(plan, plan.pending if rehearses else allow_destructive, allow_missing=allow_missing)
+        allowed = plan.pending if rehearses else allow_destructive
+        check_plan(plan, allowed, allow_missing=allow_missing, suggest_rehearsal=suggest_rehearsal)
         pending = set(plan.pending)
         if not pending:
             if isinstance(database, JudgesResult):
@@ -125,5 +128,5 @@ async def deploy(
         if failure is None and isinstance(database, JudgesResult):
             await database.finish_deploy()
     if failure is not None:
-        raise DeployFailed(result, failure)
+        raise DeployFailed(result, failure, suggest_rehearsal=suggest_rehearsal)
     return result

@@ -180,7 +180,9 @@ def _raise_refusals(refusals: Sequence[str], limit: int = 3) -> None:
         raise Refused(" ".join(refusals[:limit]) + more, reason=MigrationReason.BAD_SOURCE)
 
 
-def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_missing: bool = False) -> None:
+def check_plan(
+    plan: Plan, allow_destructive: Collection[str] = (), *, allow_missing: bool = False, suggest_rehearsal: bool = False
+) -> None:
     """Raise Refused if the plan must not be deployed. Pure.
 
     Missing migrations alone are no obstacle, because an older release of the application has fewer files.
@@ -214,14 +216,18 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
             "already contains with `matriarch migrate adopt --up-to NAME`.",
             reason=MigrationReason.NOT_BASELINED,
         )
-    refuse_findings((finding for finding in plan.findings if finding.blocks), allow_destructive)
+    blocking = (finding for finding in plan.findings if finding.blocks)
+    refuse_findings(blocking, allow_destructive, suggest_rehearsal=suggest_rehearsal)
 
 
-def refuse_findings(findings: Iterable[Finding], allow_destructive: Collection[str]) -> None:
+def refuse_findings(
+    findings: Iterable[Finding], allow_destructive: Collection[str], *, suggest_rehearsal: bool = False
+) -> None:
     """Raise Refused (DestructiveMigration) unless all the destructive statements are allowed. Pure."""
     if refused := [finding for finding in findings if finding.unallowed(allow_destructive)]:
         listed = " ".join(f"{finding.migration}, line {finding.line}: {finding.message}" for finding in refused)
-        advice = allow_advice(entry for finding in refused for entry in finding.unallowed(allow_destructive))
+        entries = (entry for finding in refused for entry in finding.unallowed(allow_destructive))
+        advice = allow_advice(entries, suggest_rehearsal=suggest_rehearsal)
         raise Refused(f"These statements destroy data. {listed} {advice}", reason=MigrationReason.DESTRUCTIVE)
 
 

@@ -29,6 +29,7 @@ __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehear
 
 # Without these, later writes silently store other data, or other roles see it.
 _GUARD_DATA = ("Trigger", "Policy", "Default", "Rule")
+_FAIL_ONLY_A_CHECK = ("Unique", "Overwritten")
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,9 +40,10 @@ class RehearsedMigration:
     losses: tuple[Loss, ...] = ()  # Each stops a deploy unless it is allowed.
     changed: tuple[ChangedRows, ...] = ()
     not_compared: tuple[str, ...] = ()  # tables whose rows cannot be read
-    dropped: tuple[Loss, ...] = ()  # constraints, views and other objects without data, which stop no deploy
+    dropped: tuple[Loss, ...] = ()  # constraints, views, overwritten columns and other losses that stop no deploy
     moved: tuple[MovedValues, ...] = ()
     warnings: tuple[str, ...] = ()
+    dropped_empty: tuple[Loss, ...] = ()  # tables and columns that were absent or empty when the copy was made
 
     @classmethod
     def of(cls, name: str, seconds: float, lock: Lock | None, found: Differences) -> RehearsedMigration:
@@ -55,6 +57,7 @@ class RehearsedMigration:
             dropped=tuple(found.dropped),
             moved=tuple(found.moved),
             warnings=tuple(found.warnings),
+            dropped_empty=tuple(found.dropped_empty),
         )
 
     def describe_lost(self) -> list[str]:
@@ -71,12 +74,12 @@ class Rehearsal:
     # Allowances for what the deploy's own checks, which compare no values, would mistake for a loss.
     verified: tuple[str, ...] = ()
 
-    def unallowed(self, allow_destructive: Collection[str], *, unique: bool = False) -> list[tuple[str, Loss]]:
-        """Return the losses that are not allowed, each with its migration. `unique` includes lost unique indexes."""
+    def unallowed(self, allow_destructive: Collection[str], *, strict: bool = False) -> list[tuple[str, Loss]]:
+        """Return the losses that are not allowed, each with its migration. `strict` is for `migrate check`."""
         return [
             (migration.name, loss)
             for migration in self.migrations
-            for loss in (*migration.losses, *(each for each in migration.dropped if unique and each.kind == "Unique"))
+            for loss in (*migration.losses, *(x for x in migration.dropped if strict and x.kind in _FAIL_ONLY_A_CHECK))
             if not Allowance.of(migration.name, allow_destructive).covers(loss.object_name)
         ]
 
@@ -133,7 +136,7 @@ async def rehearse(
             return Rehearsal(tuple(rehearsed), failure, tuple(verified))
 
 
-def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, unique: bool = False) -> None:
+def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, strict: bool = False) -> None:
     """Raise Refused if a migration failed on the copy, or lost data there without being allowed to."""
     if (failure := rehearsal.failure) is not None:
         raise Refused(
@@ -141,7 +144,7 @@ def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (
             "nothing was deployed. Correct the migration or the data, and deploy again.",
             reason=MigrationReason.REHEARSAL_FAILED,
         )
-    if refused := rehearsal.unallowed(allow_destructive, unique=unique):
+    if refused := rehearsal.unallowed(allow_destructive, strict=strict):
         lost = "; ".join(f"{name} lost {loss.describe()}" for name, loss in refused)
         advice = allow_advice(f"{name}:{loss.object_name}" for name, loss in refused)
         raise Refused(f"In the rehearsal, {lost}. Nothing was deployed. {advice}", reason=MigrationReason.DESTRUCTIVE)

@@ -190,6 +190,7 @@ def deploy(
                     on_plan=display.on_plan,
                     before_changes=lambda _: back_up_and_rehearse(source),
                     rehearses=rehearse,
+                    suggest_rehearsal=not rehearse,
                 )
         except MatriarchError as error:
             display.result = error.result if isinstance(error, DeployFailed) else display.result

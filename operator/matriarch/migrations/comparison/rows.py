@@ -43,6 +43,7 @@ class Differences:
     changed: list[ChangedRows] = field(default_factory=list)
     not_compared: list[str] = field(default_factory=list)
     dropped: list[Loss] = field(default_factory=list)
+    dropped_empty: list[Loss] = field(default_factory=list)
     moved: list[MovedValues] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -95,6 +96,7 @@ class RowComparison:
                 self.found.losses += [Loss("Precision", label, column.old.name, narrowed)] * (narrowed > 0)
                 altered += [column] * (mapped > 0)
                 changed = max(changed, mapped)
+        self.found.dropped += self._made_constant(altered) if remaining > 1 else ()
         names = tuple(column.new.name for column in self.columns if column in altered)
         self.found.changed += [ChangedRows(label, changed, names)] * (changed > 0)
         return successors
@@ -131,15 +133,15 @@ class RowComparison:
         filled = [c for c in altered if self._assignments(c) and not scratch.has_values(self.before, c.before)]
         free = [*self._added_columns(), *filled]
         for column in self.dropped:
-            # Equal constants may be a new column's default. Another program's SQL is unknown.
-            is_distinctive = self.hints is NO_HINTS or not scratch.is_constant(
-                self.before, f"c{self.old.columns.index(column)}"
-            )
             is_read = column.name.lower() in self.hints.copied
-            target = next((c for c in (*free, *altered) if self._has_arrived(column, c)), None)
+            candidates = [*free, *altered]
+            if not is_read and scratch.is_constant(self.before, f"c{self.old.columns.index(column)}"):
+                # Equal constants may be a new column's default. Another program's SQL is unknown, so the type decides.
+                candidates = [c for c in candidates if self.hints is NO_HINTS and c.new.type == column.type]
+            target = next((c for c in candidates if self._has_arrived(column, c)), None)
             if target is None and is_read:
                 target = next((c for c in free if self._has_other_notation(column, c)), None)
-            if target is not None and (is_distinctive or is_read):
+            if target is not None:
                 self.found.moved.append(MovedValues(label, column.name, target.new.name))
                 if target in free:
                     free.remove(target)
@@ -165,6 +167,23 @@ class RowComparison:
             elif source in altered or not scratch.is_constant(self.before, source.before):
                 self.found.moved.append(MovedValues(label, source.old.name, target.new.name))
         return exchanged
+
+    def _made_constant(self, altered: Sequence[ColumnPair]) -> Iterator[Loss]:
+        """Yield the columns whose different values were replaced with a single one, without a condition or a copy."""
+        scratch, before, after = self.scratch, self.before, self.after
+        reported = {loss.object_name for loss in self.found.losses}
+        for column in altered:
+            loss, assignments = Loss("Overwritten", self.old.label, column.old.name), self._assignments(column)
+            if loss.object_name in reported or (assignments and all(map(self._is_targeted, assignments))):
+                continue
+            if (
+                scratch.is_constant(after, column.after)
+                and scratch.has_values(after, column.after)
+                and not scratch.is_constant(before, column.before)
+                and scratch.any_replaced(before, after, column)
+                and not any(self._has_arrived(column.old, other) for other in (*self._added_columns(), *altered))
+            ):
+                yield loss
 
     def _judge_cleared(self, column: ColumnPair, lost: int) -> None:
         """A column has no values left. That is no loss if the migration cleared particular ones."""

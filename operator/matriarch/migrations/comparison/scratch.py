@@ -141,6 +141,12 @@ class Scratch:
             pairs CROSS JOIN {before} b ON b.rowid = before_id CROSS JOIN {after} a ON a.rowid = after_id
             WHERE (b.{column.before} IS a.{column.after}) = {equal}""")
 
+    def any_replaced(self, before: str, after: str, column: ColumnPair) -> bool:
+        """Return whether any of the paired rows had a value in the column, and now has another."""
+        return self._exists(f"""
+            pairs CROSS JOIN {before} b ON b.rowid = before_id CROSS JOIN {after} a ON a.rowid = after_id
+            WHERE octet_length(b.{column.before}) > 0 AND b.{column.before} IS NOT a.{column.after}""")
+
     def is_wrapped(self, before: str, after: str, column: ColumnPair) -> bool:
         """Return whether all paired rows have their old value between the same prefix and suffix, as in `["…"]`."""
         query = f"""

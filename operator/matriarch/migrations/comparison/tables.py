@@ -45,11 +45,13 @@ class Comparison:
     def __init__(self, scratch: Scratch, original_url: str | None) -> None:
         self._scratch, self._original_url = scratch, original_url
         self._watched: list[_Watched] = []
+        self._states: list[TableState] = []  # of all tables, as the last migration left them
         self._lost_counters: dict[str, int] = {}  # by table
 
     async def start(self, copy: Database) -> None:
         reader = await copy.value_reader()
-        await self._watch_all(reader, await reader.read_states(), save=self._original_url is None)
+        self._states = await reader.read_states()
+        await self._watch_all(reader, self._states, save=self._original_url is None)
 
     async def compare(
         self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = (), *, untouched: Collection[str] = ()
@@ -66,6 +68,7 @@ class Comparison:
         labels = {table.state.label for table in self._watched}
         newly_named = [state for state in states if state.label not in labels and not state.is_partition]
         added = [state for state in newly_named if state.id not in taken]
+        copied: set[str] = set()
         for table in list(self._watched):
             label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
             if new is not None and label in untouched:
@@ -75,6 +78,7 @@ class Comparison:
             suspected = [loss for loss in observed if loss.table == label and self._count(table) != 0]
             if new is None and (new := await self._find_copy(reader, table, added)):
                 added.remove(new)
+                copied.add(label)
             if new is not None:
                 others = [state for state in newly_named if state is not new]
                 await self._compare_table(reader, table, new, hints, found, added=others)
@@ -83,6 +87,11 @@ class Comparison:
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
                 found.losses.append(Loss("Table", label, rows=rows))
+        with_data = (
+            copied | {loss.object_name for loss in found.losses} | {f"{m.table}.{m.column}" for m in found.moved}
+        )
+        found.dropped_empty = [each for each in _removed(self._states, states) if each.object_name not in with_data]
+        self._states = states
         is_relocated = any(values.target_table for values in found.moved)
         if is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses):
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
@@ -189,6 +198,18 @@ class Comparison:
 
     def _count(self, table: _Watched) -> int | None:
         return None if table.rows is None else self._scratch.count(table.rows)
+
+
+def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Iterator[Loss]:
+    """Yield the tables and columns that no longer exist, whether or not they had data."""
+    by_id = {state.id: state for state in after if state.id is not None}
+    by_label = {state.label: state for state in after}
+    for old in (state for state in before if not state.is_partition):
+        if (new := by_id.get(old.id or 0) or by_label.get(old.label)) is None:
+            yield Loss("Table", old.label)
+            continue
+        kept = {pair.old for pair in _pair_columns(old, new, {column.name for column in old.columns})}
+        yield from (Loss("Column", old.label, column.name) for column in old.columns if column not in kept)
 
 
 def _may_differ(old: TableState, new: TableState) -> bool:

@@ -8,7 +8,7 @@ from typing import Literal
 from matriarch.common.jsonclass import LEFT_OUT
 
 LossKind = Literal[
-    "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName", "Exchanged",
+    "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName", "Exchanged", "Overwritten",
     "Trigger", "Policy", "Default", "Constraint", "GeneratedColumn", "Index", "Unique", "Rule", "View",
 ]  # fmt: skip
 
@@ -34,6 +34,7 @@ class Loss:
             "Column": f"column {self.table}.{self.column}{counted}",
             "Rows": f"{'all rows' if self.rows is None else count_rows(self.rows)} of {self.column or self.table}",
             "Exchanged": f"values of {self.table}.{self.column}, which a rebuild put into column {self.target}",
+            "Overwritten": f"values of {self.table}.{self.column}, which now has the same value in every row",
             "Unique": f"unique index {self.column} of {self.table}",
             "Values": f"all values of {self.table}.{self.column}{counted}",
             "Precision": f"values of {self.table}.{self.column} in a change of type{counted}",
