@@ -11,12 +11,9 @@ from dev.host import PROJECT, DevError, run
 from dev.install import Helm
 from dev.kubectl import Kubectl
 from matriarch import __version__
+from tests.install.workflow_tools import ACTIONLINT
 
 REGISTRY = "registry.example.com/team"
-ACTIONLINT = conda.Ready(
-    ("actionlint=1.7.12=h8bc977c_0",),
-    {"actionlint": "0aab8d3b74827d79766c1516a1d1d21b590565ee2a4f74ef902c7caec4daaeba"},
-)
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ import pytest
 from dev import conda, s3
 from dev.host import PROJECT, run
 from matriarch.migrations.comparison.scratch import Scratch
-from tests.install.test_release import ACTIONLINT
+from tests.install.workflow_tools import ACTIONLINT
 from tests.migrations.checks import check, deploy, matriarch
 
 SECRET = "ada@example.org"

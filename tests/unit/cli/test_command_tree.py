@@ -10,27 +10,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
 import pytest
-import typer
-from typer.testing import CliRunner
 
 from matriarch import __version__, cli
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, kubectl, using
-from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
+from tests.unit.cli.command_tree import COMMANDS, FLAGS, run
 
-
-def walk(command: Any, path: str = "") -> Iterator[tuple[str, Any]]:
-    yield path, command
-    for name, child in getattr(command, "commands", {}).items():
-        yield from walk(child, f"{path} {name}".strip())
-
-
-COMMANDS = dict(walk(typer.main.get_command(app)))
 GROUPS = [path for path, command in COMMANDS.items() if hasattr(command, "commands")]
-FLAGS = {path: {flag for option in command.params for flag in option.opts} for path, command in COMMANDS.items()}
 
 # The Kubernetes commands with their required arguments. A new command goes into one of these two tables.
 WAITING = {
@@ -82,6 +70,10 @@ STANDALONE = {
     "doctor": "performance --url file:dev.db",
     "drill": "--store backups",
     "forecast": "--url file:dev.db",
+    **{
+        f"import {action}": "--url postgresql://app@127.0.0.1:1/app --to postgresql://app@127.0.0.1:1/new"
+        for action in COMMANDS["import"].commands
+    },
     "insights": "--url file:dev.db",
     "inspect": "size --url file:dev.db",
     "undo": "--store backups",
@@ -89,10 +81,6 @@ STANDALONE = {
     "restore": "--store backups --to file:dev.db",
     "topology plan": "--url postgresql://app@127.0.0.1:1/app --mode sharded",
 }
-
-
-def run(line: str) -> Any:
-    return CliRunner().invoke(app, line.split(), catch_exceptions=False)
 
 
 @pytest.mark.parametrize("path", COMMANDS)

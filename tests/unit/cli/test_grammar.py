@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.unit.cli.test_command_tree import COMMANDS, FLAGS, run
+from tests.unit.cli.command_tree import COMMANDS, FLAGS, run
 
 
 def listed(path: str) -> list[str]:
