@@ -164,7 +164,7 @@ async def test_a_backup_fits_on_a_full_node_unless_a_limit_range_needs_requests(
 ) -> None:
     if rule:
         limits = {"apiVersion": "v1", "kind": "LimitRange", "spec": {"limits": [{"type": "Container", **rule}]}}
-        await world.kube.create({**limits, "metadata": {"name": "limits", "namespace": world.namespace}})
+        world.kubectl.apply({**limits, "metadata": {"name": "limits"}}, namespace=world.namespace)
     await world.credentials()
     await world.cluster()
     await members(world)
