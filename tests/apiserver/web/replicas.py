@@ -40,7 +40,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Replicas:
-    """What the tests know of the running API: its ports, its log and the certificate that everybody may read."""
+    """The running API's ports, log and public certificate."""
 
     ports: tuple[int, ...]
     log: Path

@@ -18,7 +18,7 @@ END = 300.0  # seconds in which every backup and restore here comes to an end, o
 
 @dataclass(frozen=True)
 class Caller:
-    """Somebody with a token, and the certificate that everybody may read."""
+    """A client with a token and the API's public certificate."""
 
     address: str
     authority: str

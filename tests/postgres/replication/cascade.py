@@ -32,7 +32,7 @@ from tests.postgres.pgsites import Api, Site, StandIn
 
 
 class Unfenced(StandIn):
-    """With a heartbeat by which a primary in mode `quorum` may always go on."""
+    """Uses a heartbeat that always lets a primary in mode `quorum` continue."""
 
     @property
     def view(self) -> HeartbeatView:

@@ -34,7 +34,7 @@ def sender(replayed: int, sent: int = END) -> WalSender:
 
 
 def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
-    """`looks`: what each look at pg_stat_replication finds; the last one stays."""
+    """`looks` has the result of each poll of pg_stat_replication. The last one repeats."""
     left = list(looks)
 
     async def replication() -> list[WalSender]:
