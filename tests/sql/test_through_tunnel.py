@@ -115,7 +115,8 @@ async def test_clients_accept_the_url_of_connect(api, spec):
     try:
         url = (await asyncio.wait_for(tunnel.stdout.readline(), 120)).decode().strip()
         assert ("verify-full" in url) == (not spec)
-        assert await output("psql", "-XAtc", "TABLE note", url) == "7"
+        # The image's psql has no hosts file. It still verifies the certificate against the URL's host.
+        assert await output("psql", "-XAtc", "TABLE note", f"{url}&hostaddr=127.0.0.1") == "7"
         url += "&uselibpqcompat=true" if spec else ""
         assert await output(packages.node, "-e", NODE_CLIENT, url, cwd=packages.folder) == "7"
     finally:

@@ -168,15 +168,15 @@ def test_a_security_label_of_a_role_whose_provider_is_not_loaded(target: Postgre
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_of_a_role_that_comes_while_the_backup_runs_there_is_the_name(
+def test_a_role_created_during_the_backup_is_restored_without_login(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
-    """After the roles were read, and before who is a member of whom."""
     target.sql("CREATE ROLE readers", "CREATE DATABASE app")
     target.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
-    memberships = roles._memberships
+    read_roles = roles.read_roles
 
-    async def later(session: Session) -> str:
+    async def later(session: Session, **options):
+        found = await read_roles(session, **options)
         async with target.server().session("app", name="test") as other:
             for statement in (
                 'CREATE ROLE "Käthe" LOGIN IN ROLE readers',
@@ -184,9 +184,9 @@ def test_of_a_role_that_comes_while_the_backup_runs_there_is_the_name(
                 'ALTER DATABASE app OWNER TO "Käthe"',
             ):
                 await other.execute(statement)
-        return await memberships(session)
+        return found
 
-    monkeypatch.setattr(roles, "_memberships", later)
+    monkeypatch.setattr(roles, "read_roles", later)
     store = local(tmp_path / "store")
     task = {"form": form, "compression": False}
     opened = make_backup(store, target, key=None, servers=[target.server()], task=task)
