@@ -49,7 +49,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
         summarize=instance.settings.summarizer_enabled,
         superuser_access=config.superuser_access,
         client_rules=config.client_rules,
-        use_archive_timeout=_uses_archive_timeout(instance),
+        use_archive_timeout=may_switch_segments(instance),
         archive="on" if config.archive is not None else "ready" if config.archive_ready else "off",
         gate=gate,
     )
@@ -79,7 +79,7 @@ async def _apply(instance: Instance, names: str, gate: GateMode) -> None:
         space.writes_stopped,
         instance.settings.summarizer_enabled,
         instance.sends_feedback,
-        _uses_archive_timeout(instance),
+        may_switch_segments(instance),
     )
     wanted = (config, gate, *here)
     if instance.settings.applied == wanted and not instance.server.handle.limits_raised:
@@ -108,11 +108,11 @@ async def _disconnect_clients(instance: Instance) -> None:
         log.info("%s", e)
 
 
-def _uses_archive_timeout(instance: Instance) -> bool:
-    """Return whether PostgreSQL should switch WAL segments on `archive_timeout`.
+def may_switch_segments(instance: Instance) -> bool:
+    """Return whether partly filled WAL segments should be closed for the archive.
 
-    It should not while archiving fails or writes are stopped. Even an idle server would then accumulate 30 GiB of
-    segments a day that cannot be removed.
+    They should not while archiving fails or writes are stopped. A server could then accumulate 30 GiB of segments a day
+    that cannot be removed.
     """
     if instance.volume.space.writes_stopped:
         return False

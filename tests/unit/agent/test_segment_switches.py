@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.settings import _uses_archive_timeout
+from matriarch.agent.settings import may_switch_segments
 from matriarch.agent.state import VolumeState
 from matriarch.postgres.config.settings import ServerSettings, render_main
 from tests.unit.support.agent_fakes import FakeInstance
@@ -29,7 +29,7 @@ def test_not_while_they_would_have_to_stay(archive: dict[str, Any] | None, stopp
     if archive and archive["failing_since"]:
         archive = {**archive, "failing_since": time.time() - archive["failing_since"]}
     instance: Any = FakeInstance(volume=VolumeState(archive=archive, space=SimpleNamespace(writes_stopped=stopped)))
-    assert _uses_archive_timeout(instance) is switches
+    assert may_switch_segments(instance) is switches
 
 
 @pytest.mark.parametrize(("switches", "says"), [(True, "'45s'"), (False, "'0'")])
