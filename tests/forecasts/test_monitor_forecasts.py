@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from matriarch.common.documents import from_document
+from matriarch.common.volume_usage import VolumeMeter
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Usage
-from matriarch.monitor.volume import volume_usage
 from matriarch.reports.forecast import FORECAST_PATH, Forecasts
 from matriarch.reports.insights import MetricPoint
 from tests.forecasts.history import write_past
@@ -36,7 +36,7 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
         await eventually(is_sampled, "a sample of the sequence")
         monitor.stop()
         assert list(store.sequences()[SEQUENCE].values()) == [USAGE]
-        volume = volume_usage(str(primary.paths.volume))
+        volume = VolumeMeter(primary.paths.volume).usage()
         past = {"volume": volume, "bytes_per_day": 2**20, "sequences": {SEQUENCE: USAGE}, "values_per_day": 50e6}
         write_past(store, primary.instance, time.time(), days=4.25, **past)
 
@@ -59,7 +59,7 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
 
 
 async def test_a_new_cluster_reports_a_volume_that_is_filling(primary, start_monitor):
-    (used, size), now = volume_usage(str(primary.paths.volume)), time.time()
+    (used, size), now = VolumeMeter(primary.paths.volume).usage(), time.time()
     with closing(HistoryStore(primary.paths.volume / "monitor" / "history.db")) as store:
         for ago in range(1500, 0, -60):
             earlier = round(used - (size - used) * ago / (8 * HOUR))

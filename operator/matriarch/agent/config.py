@@ -185,6 +185,7 @@ class ClusterConfig:
     priorities: Mapping[str, int] = field(default_factory=dict)
     delays: Mapping[str, int] = field(default_factory=dict)  # instance → replay delay in seconds
     cascading: Mapping[str, str] = field(default_factory=dict)  # instance → its relay, or empty for any voter
+    volume_bytes: Mapping[str, int] = field(default_factory=dict)  # instance → the size of its PVC
     strict_reads: bool = True
     failover: FailoverTimeouts = field(default_factory=FailoverTimeouts)
     parameters: Mapping[str, str] = field(default_factory=dict)
@@ -232,6 +233,7 @@ class ClusterConfig:
                 priorities={str(k): int(v) for k, v in (doc.get("priorities") or {}).items()},
                 delays={str(k): int(v) for k, v in (doc.get("delays") or {}).items()},
                 cascading={str(k): str(v) for k, v in (doc.get("cascading") or {}).items()},
+                volume_bytes={str(k): int(v) for k, v in (doc.get("volume_bytes") or {}).items()},
                 strict_reads=doc.get("reads", "strict") == "strict",
                 failover=_failover_timeouts(doc.get("failover")),
                 parameters={str(k): str(v) for k, v in (doc.get("parameters") or {}).items()},

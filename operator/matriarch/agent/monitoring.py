@@ -105,5 +105,6 @@ def monitor_config(instance: Instance) -> MonitorConfig | None:
         instance=env.instance,
         database=config.database,
         peers=peers,
+        volume_bytes=config.volume_bytes.get(env.instance, 0),
         queries=config.metric_queries,
     )

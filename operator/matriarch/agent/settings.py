@@ -39,7 +39,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
         standby_names=names,
         preload=preload,
         memory=_memory_limit(),
-        volume=instance.volume.space.total_bytes or _volume_size(),
+        volume=instance.volume.space.size_bytes or _volume_size(),
         standby_slots=tuple(slot_name(m.instance) for m in synchronized_voters(instance.lease))
         if instance.lease
         else (),
@@ -75,7 +75,7 @@ async def _apply(instance: Instance, names: str, gate: GateMode) -> None:
         gate = "closed"
     space = instance.volume.space
     here = (
-        space.total_bytes,
+        space.size_bytes,
         space.writes_stopped,
         instance.settings.summarizer_enabled,
         instance.sends_feedback,

@@ -178,6 +178,8 @@ def _disk(instance: Instance) -> dict[str, Any]:
     return {
         "total_bytes": space.total_bytes,
         "free_bytes": space.free_bytes,
+        "used_bytes": space.used_bytes,
+        "shared": space.claim_bytes > 0,
         "ballast_bytes": space.ballast_bytes,
         "state": space.state,
         "writes_stopped": space.writes_stopped and instance.is_holder,

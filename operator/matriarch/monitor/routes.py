@@ -110,6 +110,6 @@ class Routes:
 
     async def _render_metrics(self) -> bytes:
         metrics = await self._engine.collect()
-        add_volume_metrics(metrics, self._settings.config.volume)
+        add_volume_metrics(metrics, self._settings.volume_usage())
         await self.forecasts.add_metrics(metrics)
         return metrics.render().encode()

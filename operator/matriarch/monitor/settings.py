@@ -7,16 +7,22 @@ import socket
 from pathlib import Path
 
 from matriarch.common.documents import from_document
+from matriarch.common.volume_usage import VolumeMeter
 from matriarch.postgres.monitoring import CONFIG_FILE, MonitorConfig
 
 
 class Settings:
-    """Only `peers`, `queries` and `database` take effect without a restart. A SQLite Pod needs no file."""
+    """`peers`, `queries`, `database` and `volume_bytes` change without a restart. A SQLite Pod needs no file."""
 
     def __init__(self, file: Path | None, sqlite: Path | None) -> None:
         self.sqlite = sqlite
         self._file = file if file or sqlite else Path(CONFIG_FILE)
         self.config = self._read()
+        self._meter = VolumeMeter(self.config.volume)
+
+    def volume_usage(self) -> tuple[int, int] | None:
+        """Return the used bytes and the size of the configured volume, or None if they are unknown."""
+        return self._meter.usage(self.config.volume_bytes)
 
     @property
     def history_path(self) -> Path:

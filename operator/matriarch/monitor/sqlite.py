@@ -22,7 +22,9 @@ class SqliteEngine:
     """Opens the file only under the maintenance lock, because a restore refuses a file that is open."""
 
     def __init__(self, path: Path, settings: Settings) -> None:
-        self.source = SqliteSource(path, settings.history_path, settings.config.instance)
+        self.source = SqliteSource(
+            path, settings.history_path, settings.config.instance, volume_usage=settings.volume_usage
+        )
         self._path = path
         self._header = b""
 

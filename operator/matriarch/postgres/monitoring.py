@@ -49,6 +49,8 @@ class MonitorConfig:
     postgres_port: int = 5432
     volume: str = "/var/lib/matriarch"
     """The history is kept in its folder `monitor`."""
+    volume_bytes: int = 0
+    """The size of its PVC, or 0 if unknown."""
     tls_directory: str = "/etc/matriarch/tls"
     token_file: str = "/etc/matriarch/insights/token"  # noqa: S105 - a path
     address: str = ""

@@ -46,10 +46,7 @@ async def report_upstream(
         "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal_lsn()),
         "flushed_lsn": format_lsn(status.position.lsn if status else 0),
         "others": sum(v in streaming for v in lease.voters if v.instance != requester),
-        "used_bytes": max(
-            0,
-            instance.volume.space.total_bytes - instance.volume.space.free_bytes - instance.volume.space.ballast_bytes,
-        ),
+        "used_bytes": instance.volume.space.used_bytes,
         "tablespaces": await instance.server.datadir.has_tablespaces(),
         "slow": instance.primary.slow_cause is not None,
     }

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from matriarch.common.volume_usage import VolumeMeter
+
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
@@ -29,6 +31,7 @@ class Ballast:
     def __init__(self, volume: Path = VOLUME) -> None:
         self.ballast = volume / "ballast"
         self._agent_reserve = volume / "member" / ".crumb"
+        self.meter = VolumeMeter(volume, interval=60.0)
 
     def measure(self) -> tuple[int, int, int]:
         """Return the volume's total bytes, its free bytes and the size of the ballast."""

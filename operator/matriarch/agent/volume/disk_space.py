@@ -8,6 +8,7 @@ import logging
 import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -61,7 +62,7 @@ class DiskSpaceMonitor:
         instance.volume.read_only = instance.server.postmaster() is None and await self._disk(
             self._reserve.is_read_only
         )
-        now = rules.update_space(before, *await self._disk(self._reserve.measure))
+        now = await self._disk(self._measure, before)
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
@@ -71,7 +72,7 @@ class DiskSpaceMonitor:
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
         elif rules.should_recreate_ballast(now):
             with contextlib.suppress(OSError):
-                await self._disk(self._reserve.make, rules.ballast(now.total_bytes), timeout=120.0)
+                await self._disk(self._reserve.make, now.desired_ballast, timeout=120.0)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
         if now.state == "ok" and before.state != "ok":
             self._has_agent_reserve = False
@@ -83,6 +84,14 @@ class DiskSpaceMonitor:
         await self._report(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
             await self._hand_over()
+
+    def _measure(self, before: Space) -> Space:
+        config = self._instance.config
+        claim = config.volume_bytes.get(self._instance.env.instance, 0) if config is not None else 0
+        now = rules.update_space(before, *self._reserve.measure())
+        if claim and self._reserve.meter.is_directory(now.total_bytes, claim):
+            return replace(now, claim_bytes=claim, directory_bytes=self._reserve.meter.directory_bytes())
+        return replace(now, claim_bytes=0, directory_bytes=None)
 
     async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK) -> T:
         """Run `call` in its own thread, so that a hung disk blocks no shared one. Raises Unavailable while it hangs."""

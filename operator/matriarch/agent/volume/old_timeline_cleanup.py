@@ -45,7 +45,7 @@ class OldTimelineCleanup:
         switches several segments ahead. A standby follows with a restartpoint.
         """
         instance = self._instance
-        role, total = instance.server_role, instance.volume.space.total_bytes
+        role, total = instance.server_role, instance.volume.space.size_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
             return
         former = await instance.server.datadir.count_old_timeline_segments()

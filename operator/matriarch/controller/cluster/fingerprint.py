@@ -32,6 +32,6 @@ def _stable_fields(answer: Mapping[str, Any]) -> dict[str, Any]:
         "summaries_behind_bytes": answer.get("summaries_behind_bytes") is None,
         "lease": text_without_wal_positions(str(answer.get("lease"))),
         "streams": [stream | _STREAM for stream in answer.get("streams") or ()],
-        "disk": (answer.get("disk") or {}) | {"free_bytes": None},
+        "disk": (answer.get("disk") or {}) | {"free_bytes": None, "used_bytes": None},
         "archive": (answer.get("archive") or {}) | _ARCHIVE,
     }

@@ -9,7 +9,7 @@ are in bytes.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from matriarch.postgres.lsn import SEGMENT_SIZE
@@ -26,7 +26,8 @@ State = Literal["ok", "low", "full"]
 class Space:
     """The last observed usage of the volume.
 
-    `total_bytes` is 0 before the first poll. `free_bytes` excludes the ballast.
+    `total_bytes` is 0 before the first poll. `free_bytes` excludes the ballast. Both describe the file system,
+    even if the volume is only a directory on it, because PostgreSQL crashes only when that is full.
     """
 
     total_bytes: int = 0
@@ -34,6 +35,30 @@ class Space:
     ballast_bytes: int = 0
     state: State = "ok"
     writes_stopped: bool = False
+    claim_bytes: int = 0  # the PVC's size if the volume is a directory, otherwise 0
+    directory_bytes: int | None = None  # the size of that directory's files, once it is known
+
+    @property
+    def used_bytes(self) -> int:
+        """The space that the instance uses, without the ballast."""
+        used = self.total_bytes - self.free_bytes if self.directory_bytes is None else self.directory_bytes
+        return max(0, used - self.ballast_bytes)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size from which the WAL limits are derived.
+
+        A directory can outgrow its PVC, and limits that are far too low would invalidate replication slots. The size
+        then doubles, so that the settings rarely change.
+        """
+        size = self.claim_bytes or self.total_bytes
+        while 0 < size < self.used_bytes:
+            size *= 2
+        return min(size, self.total_bytes)
+
+    @property
+    def desired_ballast(self) -> int:
+        return ballast(min(self.claim_bytes or self.total_bytes, self.total_bytes))
 
 
 def ballast(total: int) -> int:
@@ -65,9 +90,10 @@ def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Sp
         state = "full"
     elif free < enough_above(total):
         state = "low"
-    lent = max(0, ballast(total) - ballast_bytes)
+    now = replace(before, total_bytes=total, free_bytes=free, ballast_bytes=ballast_bytes, state=state)
+    lent = max(0, now.desired_ballast - ballast_bytes)
     stopped = state == "full" or (before.writes_stopped and free - lent < enough_above(total))
-    return Space(total, free, ballast_bytes, state, stopped)
+    return replace(now, writes_stopped=stopped)
 
 
 def should_drop_old_wal(former: int, total: int) -> bool:
@@ -108,9 +134,9 @@ def should_receive_wal(was_receiving: bool, space: Space) -> bool:
 
 
 def should_recreate_ballast(space: Space) -> bool:
-    """Return whether to recreate a missing or undersized ballast, which requires enough free space to remain."""
-    wanted = ballast(space.total_bytes)
-    if not space.total_bytes or space.ballast_bytes >= wanted:
+    """Return whether to recreate a ballast that is missing or has the wrong size. Enough free space must remain."""
+    wanted = space.desired_ballast
+    if not space.total_bytes or wanted <= space.ballast_bytes < 2 * wanted:
         return False
     return space.free_bytes - (wanted - space.ballast_bytes) >= enough_above(space.total_bytes)
 
@@ -139,16 +165,21 @@ def successor(streaming: Mapping[str, Space | None]) -> str | None:
     return max(sorted(fit), key=lambda i: fit[i].free_bytes / fit[i].total_bytes) if fit else None
 
 
+def how_to_add_space(*, shared_disk: bool) -> str:
+    return "Enlarge or clean up the shared disk (or raise its quota)" if shared_disk else "Raise spec.storage.size"
+
+
 def advice(space: Space, *, leads: bool) -> str:
     """Return a message that explains the lack of space and what to do, or an empty string if there is enough."""
     if space.state == "ok" and not space.writes_stopped:
         return ""
-    used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its volume are in use"
+    what, fix = "shared disk" if space.claim_bytes else "volume", how_to_add_space(shared_disk=space.claim_bytes > 0)
+    used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its {what} are in use"
     if space.writes_stopped and leads:
         return (
-            f"{used}, so writes are stopped. Raise spec.storage.size, or free up space: a session that begins "
+            f"{used}, so writes are stopped. {fix}, or free up space: a session that begins "
             "with SET default_transaction_read_only = off can still DROP or TRUNCATE."
         )
     if space.state == "full":
-        return f"{used}, which leaves too little space to continue. Raise spec.storage.size."
-    return f"{used}; it will be full soon. Raise spec.storage.size."
+        return f"{used}, which leaves too little space to continue. {fix}."
+    return f"{used}; it will be full soon. {fix}."

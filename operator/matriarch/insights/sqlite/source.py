@@ -42,12 +42,14 @@ class SqliteSource:
         queries: Sequence[str] = (),
         *,
         time_limit: float = TIME_LIMIT,
+        volume_usage: Callable[[], tuple[int, int] | None] | None = None,
     ) -> None:
         self.store = HistoryStore(history_path)
         self._path = Path(path)
         self._instance = instance or self._path.name
         self._queries = tuple(queries)
         self._time_limit = time_limit
+        self._volume_usage = volume_usage or self._disk_usage
 
     async def sample(self) -> None:
         await self._in_thread(lambda _: self.store.record_metrics(self._measure()))
@@ -79,15 +81,19 @@ class SqliteSource:
     async def cancel(self, statement_id: str) -> Cancellation:
         raise sqlite_has_no_activity()
 
+    def _disk_usage(self) -> tuple[int, int]:
+        disk = shutil.disk_usage(self._path)
+        return disk.total - disk.free, disk.total
+
     def _measure(self) -> MetricPoint:
         require_file(self._path)
-        volume = shutil.disk_usage(self._path)
+        used, size = self._volume_usage() or (None, None)
         return MetricPoint(
             time.time(),
             self._instance,
             database_bytes=file_size(self._path) + file_size(companion(self._path, "-wal")),
-            volume_used_bytes=volume.total - volume.free,
-            volume_bytes=volume.total,
+            volume_used_bytes=used,
+            volume_bytes=size,
         )
 
     async def _in_thread(self, work: Callable[[Reader], T]) -> T:

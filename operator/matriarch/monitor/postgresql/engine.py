@@ -13,7 +13,6 @@ from matriarch.monitor.postgresql.cpu import postgres_cpu_seconds
 from matriarch.monitor.postgresql.error_counters import read_error_counts
 from matriarch.monitor.postgresql.exporter import Exporter
 from matriarch.monitor.settings import Settings
-from matriarch.monitor.volume import volume_usage
 from matriarch.postgres.monitoring import INSIGHTS_ROLE, MONITOR_ROLE
 
 
@@ -27,6 +26,7 @@ class PostgresEngine:
             statistics_database=STATISTICS_DATABASE,
         )
         self.source = PostgresSource(server, settings.history_path, extra_metrics=self._extra_metrics)
+        self._volume_usage = settings.volume_usage
         self._exporter = Exporter(settings)
 
     async def collect(self) -> Metrics:
@@ -36,7 +36,7 @@ class PostgresEngine:
         return contextlib.nullcontext()
 
     def _extra_metrics(self) -> ExtraMetrics:
-        used, size = volume_usage(self._config.volume) or (None, None)
+        used, size = self._volume_usage() or (None, None)
         counts = read_error_counts(self._config.socket_directory)
         return ExtraMetrics(
             volume_used_bytes=used,

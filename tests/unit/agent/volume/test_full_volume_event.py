@@ -30,6 +30,7 @@ async def test_it_is_told_once(left: int) -> None:
     )
     instance: Any = FakeInstance(
         volume=VolumeState(space=Space()),
+        config=None,
         is_holder=True,
         server_role="primary",
         lease=None,

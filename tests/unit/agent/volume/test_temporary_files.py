@@ -37,6 +37,7 @@ class Primary:
         server = FakeServer(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata))
         instance: Any = FakeInstance(
             volume=VolumeState(space=Space()),
+            config=None,
             is_holder=True,
             server_role="primary",
             lease=LEASE,

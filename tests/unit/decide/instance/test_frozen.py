@@ -116,7 +116,7 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
         server=server,
         postgres=PostgresState(status=None),
         leases=SimpleNamespace(api_unavailable=False),
-        volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
+        volume=VolumeState(),
     )
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
     readers, streams = ReadableReplicas(holder), (_sender("orders-2"), _sender("orders-3"))
@@ -169,7 +169,7 @@ async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_whe
         is_upstream=True,
         postgres=PostgresState(status=None),
         leases=SimpleNamespace(api_unavailable=away),
-        volume=VolumeState(space=SimpleNamespace(total_bytes=0, free_bytes=0, ballast_bytes=0)),
+        volume=VolumeState(),
         server=FakeServer(
             member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
