@@ -539,57 +539,9 @@ spec:
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .parameters
-                          message: 'parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must
-                            be on disk. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.fsync)'
-                        - fieldPath: .parameters
-                          message: 'parameter full_page_writes is managed by Matriarch: it stays on, because an acknowledged
-                            write must be on disk. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.full_page_writes)'
-                        - fieldPath: .parameters
                           message: 'parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged
                             write must be on disk. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_checksums)'
-                        - fieldPath: .parameters
-                          message: 'parameter synchronous_commit is managed by Matriarch: it stays on, because a failover
-                            could otherwise lose acknowledged writes; a session may lower it for itself. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronous_commit)'
-                        - fieldPath: .parameters
-                          message: 'parameter data_sync_retry is managed by Matriarch: it hides damaged data, and damage must
-                            stop the instance. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_sync_retry)'
-                        - fieldPath: .parameters
-                          message: 'parameter ignore_checksum_failure is managed by Matriarch: it hides damaged data, and
-                            damage must stop the instance. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ignore_checksum_failure)'
-                        - fieldPath: .parameters
-                          message: 'parameter ignore_invalid_pages is managed by Matriarch: it hides damaged data, and damage
-                            must stop the instance. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ignore_invalid_pages)'
-                        - fieldPath: .parameters
-                          message: 'parameter zero_damaged_pages is managed by Matriarch: it hides damaged data, and damage
-                            must stop the instance. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.zero_damaged_pages)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_level is managed by Matriarch: it is always logical, so logical replication
-                            needs no setting. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_level)'
-                        - fieldPath: .parameters
-                          message: 'parameter hot_standby is managed by Matriarch: replication and failover depend on it;
-                            use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hot_standby)'
-                        - fieldPath: .parameters
-                          message: 'parameter hot_standby_feedback is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.hot_standby_feedback)'
-                        - fieldPath: .parameters
-                          message: 'parameter idle_replication_slot_timeout is managed by Matriarch: replication and failover
-                            depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.idle_replication_slot_timeout)'
-                        - fieldPath: .parameters
-                          message: 'parameter max_slot_wal_keep_size is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.max_slot_wal_keep_size)'
                         - fieldPath: .parameters
                           message: 'parameter primary_conninfo is managed by Matriarch: replication and failover depend on
                             it; use spec.replication. Remove it from parameters'
@@ -599,14 +551,6 @@ spec:
                             it; use spec.replication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.primary_slot_name)'
                         - fieldPath: .parameters
-                          message: 'parameter recovery_min_apply_delay is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_min_apply_delay)'
-                        - fieldPath: .parameters
-                          message: 'parameter sync_replication_slots is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.sync_replication_slots)'
-                        - fieldPath: .parameters
                           message: 'parameter synchronized_standby_slots is managed by Matriarch: replication and failover
                             depend on it; use spec.replication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronized_standby_slots)'
@@ -615,149 +559,21 @@ spec:
                             depend on it; use spec.replication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.synchronous_standby_names)'
                         - fieldPath: .parameters
-                          message: 'parameter wal_log_hints is managed by Matriarch: replication and failover depend on it;
-                            use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_log_hints)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_receiver_create_temp_slot is managed by Matriarch: replication and failover
-                            depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_create_temp_slot)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_receiver_status_interval is managed by Matriarch: replication and failover
-                            depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_status_interval)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_receiver_timeout is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_receiver_timeout)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_retrieve_retry_interval is managed by Matriarch: replication and failover
-                            depend on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_retrieve_retry_interval)'
-                        - fieldPath: .parameters
-                          message: 'parameter wal_sender_timeout is managed by Matriarch: replication and failover depend
-                            on it; use spec.replication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.wal_sender_timeout)'
-                        - fieldPath: .parameters
-                          message: 'parameter archive_cleanup_command is managed by Matriarch: the agent manages recovery;
-                            create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_cleanup_command)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_end_command is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_end_command)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_action is managed by Matriarch: the agent manages recovery;
-                            create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_action)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_inclusive is managed by Matriarch: the agent manages recovery;
-                            create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_inclusive)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_lsn is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_lsn)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_name is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_name)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_time is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_time)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_timeline is managed by Matriarch: the agent manages recovery;
-                            create a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_timeline)'
-                        - fieldPath: .parameters
-                          message: 'parameter recovery_target_xid is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.recovery_target_xid)'
-                        - fieldPath: .parameters
-                          message: 'parameter restore_command is managed by Matriarch: the agent manages recovery; create
-                            a Restore for point-in-time recovery. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.restore_command)'
-                        - fieldPath: .parameters
-                          message: 'parameter update_process_title is managed by Matriarch: the agent reads the process title
-                            to see what recovery is waiting for. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.update_process_title)'
-                        - fieldPath: .parameters
-                          message: 'parameter archive_command is managed by Matriarch: WAL archiving depends on it; use spec.backup.
+                          message: 'parameter archive_command is managed by Matriarch: WAL archiving depends on it; use spec.backup.walArchive.
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_command)'
-                        - fieldPath: .parameters
-                          message: 'parameter archive_library is managed by Matriarch: WAL archiving depends on it; use spec.backup.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_library)'
-                        - fieldPath: .parameters
-                          message: 'parameter archive_mode is managed by Matriarch: WAL archiving depends on it; use spec.backup.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_mode)'
-                        - fieldPath: .parameters
-                          message: 'parameter archive_timeout is managed by Matriarch: WAL archiving depends on it; use spec.backup.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.archive_timeout)'
-                        - fieldPath: .parameters
-                          message: 'parameter bonjour is managed by Matriarch: clients and instances rely on it to connect.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.bonjour)'
-                        - fieldPath: .parameters
-                          message: 'parameter bonjour_name is managed by Matriarch: clients and instances rely on it to connect.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.bonjour_name)'
                         - fieldPath: .parameters
                           message: 'parameter cluster_name is managed by Matriarch: clients and instances rely on it to connect.
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.cluster_name)'
                         - fieldPath: .parameters
-                          message: 'parameter listen_addresses is managed by Matriarch: clients and instances rely on it to
-                            connect. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.listen_addresses)'
-                        - fieldPath: .parameters
-                          message: 'parameter port is managed by Matriarch: clients and instances rely on it to connect. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.port)'
-                        - fieldPath: .parameters
                           message: 'parameter unix_socket_directories is managed by Matriarch: clients and instances rely
                             on it to connect. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_directories)'
                         - fieldPath: .parameters
-                          message: 'parameter unix_socket_group is managed by Matriarch: clients and instances rely on it
-                            to connect. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_group)'
-                        - fieldPath: .parameters
-                          message: 'parameter unix_socket_permissions is managed by Matriarch: clients and instances rely
-                            on it to connect. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.unix_socket_permissions)'
-                        - fieldPath: .parameters
-                          message: 'parameter gss_accept_delegation is managed by Matriarch: the operator configures TLS and
-                            authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.gss_accept_delegation)'
-                        - fieldPath: .parameters
-                          message: 'parameter krb_caseins_users is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.krb_caseins_users)'
-                        - fieldPath: .parameters
                           message: 'parameter krb_server_keyfile is managed by Matriarch: the operator configures TLS and
                             authentication. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.krb_server_keyfile)'
-                        - fieldPath: .parameters
-                          message: 'parameter oauth_validator_libraries is managed by Matriarch: the operator configures TLS
-                            and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.oauth_validator_libraries)'
-                        - fieldPath: .parameters
-                          message: 'parameter password_encryption is managed by Matriarch: the operator configures TLS and
-                            authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.password_encryption)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl)'
                         - fieldPath: .parameters
                           message: 'parameter ssl_ca_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
@@ -767,57 +583,9 @@ spec:
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_cert_file)'
                         - fieldPath: .parameters
-                          message: 'parameter ssl_ciphers is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ciphers)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_crl_dir is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_crl_dir)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_crl_file is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_crl_file)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_dh_params_file is managed by Matriarch: the operator configures TLS and
-                            authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_dh_params_file)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_ecdh_curve is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_ecdh_curve)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_groups is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_groups)'
-                        - fieldPath: .parameters
                           message: 'parameter ssl_key_file is managed by Matriarch: the operator configures TLS and authentication.
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_key_file)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_max_protocol_version is managed by Matriarch: the operator configures TLS
-                            and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_max_protocol_version)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_min_protocol_version is managed by Matriarch: the operator configures TLS
-                            and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_min_protocol_version)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_passphrase_command is managed by Matriarch: the operator configures TLS
-                            and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_passphrase_command)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_passphrase_command_supports_reload is managed by Matriarch: the operator
-                            configures TLS and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_passphrase_command_supports_reload)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_prefer_server_ciphers is managed by Matriarch: the operator configures TLS
-                            and authentication. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_prefer_server_ciphers)'
-                        - fieldPath: .parameters
-                          message: 'parameter ssl_tls13_ciphers is managed by Matriarch: the operator configures TLS and authentication.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ssl_tls13_ciphers)'
                         - fieldPath: .parameters
                           message: 'parameter config_file is managed by Matriarch: file locations in the container are fixed.
                             Remove it from parameters'
@@ -826,14 +594,6 @@ spec:
                           message: 'parameter data_directory is managed by Matriarch: file locations in the container are
                             fixed. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.data_directory)'
-                        - fieldPath: .parameters
-                          message: 'parameter dynamic_library_path is managed by Matriarch: file locations in the container
-                            are fixed. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.dynamic_library_path)'
-                        - fieldPath: .parameters
-                          message: 'parameter extension_control_path is managed by Matriarch: file locations in the container
-                            are fixed. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.extension_control_path)'
                         - fieldPath: .parameters
                           message: 'parameter external_pid_file is managed by Matriarch: file locations in the container are
                             fixed. Remove it from parameters'
@@ -847,77 +607,9 @@ spec:
                             Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.ident_file)'
                         - fieldPath: .parameters
-                          message: 'parameter jit_provider is managed by Matriarch: file locations in the container are fixed.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.jit_provider)'
-                        - fieldPath: .parameters
                           message: 'parameter stats_temp_directory is managed by Matriarch: file locations in the container
                             are fixed. Remove it from parameters'
                           rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.stats_temp_directory)'
-                        - fieldPath: .parameters
-                          message: 'parameter allow_alter_system is managed by Matriarch: the agent decides when PostgreSQL
-                            restarts and with which settings. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.allow_alter_system)'
-                        - fieldPath: .parameters
-                          message: 'parameter exit_on_error is managed by Matriarch: the agent decides when PostgreSQL restarts
-                            and with which settings. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.exit_on_error)'
-                        - fieldPath: .parameters
-                          message: 'parameter restart_after_crash is managed by Matriarch: the agent decides when PostgreSQL
-                            restarts and with which settings. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.restart_after_crash)'
-                        - fieldPath: .parameters
-                          message: 'parameter event_source is managed by Matriarch: logs go to the container''s output. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.event_source)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_destination is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_destination)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_directory is managed by Matriarch: logs go to the container''s output. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_directory)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_file_mode is managed by Matriarch: logs go to the container''s output. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_file_mode)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_filename is managed by Matriarch: logs go to the container''s output. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_filename)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_rotation_age is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_rotation_age)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_rotation_size is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_rotation_size)'
-                        - fieldPath: .parameters
-                          message: 'parameter log_truncate_on_rotation is managed by Matriarch: logs go to the container''s
-                            output. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.log_truncate_on_rotation)'
-                        - fieldPath: .parameters
-                          message: 'parameter logging_collector is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.logging_collector)'
-                        - fieldPath: .parameters
-                          message: 'parameter syslog_facility is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_facility)'
-                        - fieldPath: .parameters
-                          message: 'parameter syslog_ident is managed by Matriarch: logs go to the container''s output. Remove
-                            it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_ident)'
-                        - fieldPath: .parameters
-                          message: 'parameter syslog_sequence_numbers is managed by Matriarch: logs go to the container''s
-                            output. Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_sequence_numbers)'
-                        - fieldPath: .parameters
-                          message: 'parameter syslog_split_messages is managed by Matriarch: logs go to the container''s output.
-                            Remove it from parameters'
-                          rule: '!has(dyn(self).parameters) || !has(dyn(self).parameters.syslog_split_messages)'
                       properties:
                         instances:
                           description: Defaults to the source cluster's count.
@@ -1110,7 +802,7 @@ spec:
                                 pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                         scheduling:
-                          description: Where instances run.
+                          description: Where the cluster's Pods run, including Jobs.
                           type: object
                           properties:
                             nodeSelector:
@@ -1120,8 +812,139 @@ spec:
                               additionalProperties:
                                 maxLength: 63
                                 type: string
+                            nodeAffinity:
+                              description: Node affinity, as in a Pod, but without `matchFields`.
+                              type: object
+                              properties:
+                                requiredDuringSchedulingIgnoredDuringExecution:
+                                  description: Nodes that Pods must run on.
+                                  required:
+                                    - nodeSelectorTerms
+                                  type: object
+                                  properties:
+                                    nodeSelectorTerms:
+                                      description: A node must match one.
+                                      maxItems: 16
+                                      minItems: 1
+                                      type: array
+                                      x-kubernetes-list-type: atomic
+                                      items:
+                                        description: A set of nodes.
+                                        required:
+                                          - matchExpressions
+                                        type: object
+                                        properties:
+                                          matchExpressions:
+                                            description: A node must match all.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a node label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    Gt and Lt one integer, and the others none'
+                                                  rule: '!has(self.values) || self.values.size() == 0 ? self.operator in [''Exists'',
+                                                    ''DoesNotExist''] : self.operator in [''In'', ''NotIn''] || self.operator
+                                                    in [''Gt'', ''Lt''] && self.values.size() == 1 && self.values[0].matches(''^[0-9]+$'')'
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                    - Gt
+                                                    - Lt
+                                                  type: string
+                                                values:
+                                                  description: The values to compare with.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
+                                preferredDuringSchedulingIgnoredDuringExecution:
+                                  description: Nodes that Pods prefer.
+                                  maxItems: 16
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: Nodes that Pods prefer.
+                                    required:
+                                      - weight
+                                      - preference
+                                    type: object
+                                    properties:
+                                      weight:
+                                        description: Added to a matching node's score.
+                                        maximum: 100
+                                        minimum: 1
+                                        type: integer
+                                      preference:
+                                        description: A set of nodes.
+                                        required:
+                                          - matchExpressions
+                                        type: object
+                                        properties:
+                                          matchExpressions:
+                                            description: A node must match all.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a node label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    Gt and Lt one integer, and the others none'
+                                                  rule: '!has(self.values) || self.values.size() == 0 ? self.operator in [''Exists'',
+                                                    ''DoesNotExist''] : self.operator in [''In'', ''NotIn''] || self.operator
+                                                    in [''Gt'', ''Lt''] && self.values.size() == 1 && self.values[0].matches(''^[0-9]+$'')'
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                    - Gt
+                                                    - Lt
+                                                  type: string
+                                                values:
+                                                  description: The values to compare with.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
                             tolerations:
-                              description: Tolerations of the instances.
+                              description: Tolerations of the Pods.
                               maxItems: 16
                               type: array
                               x-kubernetes-list-type: atomic
@@ -1180,7 +1003,7 @@ spec:
                                       - preferred
                                     type: string
                             priorityClassName:
-                              description: PriorityClass of all Pods, including backup and restore Jobs.
+                              description: PriorityClass of the Pods.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from matriarch.postgres.config.reserved_parameters import IN_FORCE
 from tests.api_manifests import AZURE, DEMOTION_TOKEN, GCS, S3, Bad, Object
 from tests.refused_backups import BACKUPS
 from tests.refused_clusters import CLUSTERS
@@ -32,6 +33,8 @@ BAD: tuple[Bad, ...] = (
 )
 
 GOOD: tuple[tuple[str, str, Object], ...] = (
+    ("the values in force", "DatabaseCluster", {"parameters": dict(IN_FORCE)}),
+    ("other spellings", "DatabaseCluster", {"parameters": {"fsync": True, "ssl": 1, "wal_level": "Logical"}}),
     ("cron macros", "BackupSchedule", {"cron": "@daily", "drill": {"cron": "@Weekly"}}),
     ("a time as psql prints it", "Restore", {"recoveryTarget": {"time": "2026-03-01 14:05:00.25+00"}}),
     (

@@ -153,10 +153,10 @@ BACKUPS: tuple[Bad, ...] = (
     Bad(
         "restore with a parameter of the operator",
         "Restore",
-        {"target": {"overrides": {"parameters": {"fsync": "off"}}}},
+        {"target": {"overrides": {"parameters": {"data_checksums": "off"}}}},
         "spec.target.overrides.parameters",
-        "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk. Remove"
-        " it from parameters",
+        "parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged write must be on disk."
+        " Remove it from parameters",
     ),
     Bad(
         "restore for an owner that is PostgreSQL's",

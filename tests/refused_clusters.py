@@ -197,13 +197,6 @@ CLUSTERS: tuple[Bad, ...] = (
         for name in ("postgres", "public", "none", "current_user", "pg_x", "matriarch_backup")
     ),
     cluster(
-        "parameter of the operator",
-        {"parameters": {"fsync": "off"}},
-        "spec.parameters",
-        "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk. Remove"
-        " it from parameters",
-    ),
-    cluster(
         "another parameter of the operator",
         {"parameters": {"work_mem": "64MB", "synchronous_standby_names": ""}},
         "spec.parameters",
@@ -212,9 +205,9 @@ CLUSTERS: tuple[Bad, ...] = (
     ),
     cluster(
         "a parameter of the operator as a boolean",
-        {"parameters": {"fsync": False}},
+        {"parameters": {"data_checksums": False}},
         "spec.parameters",
-        refusal("fsync"),
+        refusal("data_checksums"),
     ),
     *(
         cluster(
@@ -241,13 +234,6 @@ CLUSTERS: tuple[Bad, ...] = (
         "spec.bootstrap.locale",
         "locale eo_XX.UTF-8 is not in the image: use one such as de_DE.UTF-8, or set localeProvider: icu for one such"
         " as de-DE",
-    ),
-    cluster(
-        "the WAL level",
-        {"parameters": {"wal_level": "logical"}},
-        "spec.parameters",
-        "parameter wal_level is managed by Matriarch: it is always logical, so logical replication needs no setting."
-        " Remove it from parameters",
     ),
     cluster(
         "quantity with a wrong unit",

@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from matriarch.api.cluster import containers
 from matriarch.api.cluster.metadata import MetadataEntry
+from matriarch.api.cluster.scheduling import NodeRequirement
 from matriarch.api.cluster.services import ServiceSettings
 from tests.api_manifests import Bad, cluster
 
 _INVALID_KEY, _RESERVED_KEY = (rule.message for rule in MetadataEntry.rules)
 _RESERVED_VARIABLE, _UNKNOWN_VOLUME = (rule.message for rule in containers.CONTAINER_RULES)
 _SIDECAR = {"name": "agent", "image": "agent:1"}
+
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+
+
+def required_nodes(key, operator, values):
+    return {
+        _REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]}
+    }
+
 
 CUSTOMIZATION: tuple[Bad, ...] = (
     *(
@@ -59,5 +69,14 @@ CUSTOMIZATION: tuple[Bad, ...] = (
         {"services": [{"name": "rw", "loadBalancerSourceRanges": ["10.0.0.0/8"]}]},
         "spec.services[0].loadBalancerSourceRanges",
         ServiceSettings.rules[0].message,
+    ),
+    *(
+        cluster(
+            f"node affinity with {operator} {values}",
+            {"scheduling": {"nodeAffinity": required_nodes("pool", operator, values)}},
+            f"spec.scheduling.nodeAffinity.{_REQUIRED}.nodeSelectorTerms[0].matchExpressions[0]",
+            NodeRequirement.rules[0].message,
+        )
+        for operator, values in (("In", []), ("Exists", ["a"]), ("Gt", ["a"]), ("Lt", ["1", "2"]))
     ),
 )

@@ -1,52 +1,39 @@
-# A production cluster with five instances in three zones. A commit is acknowledged once two replicas have it. Backups
-# go to S3, encrypted with your own key. The Secrets are in secret-s3.yaml and secret-backup-key.yaml.
+# A complete production set-up: three instances, a pooler, encrypted backups with point-in-time recovery, a weekly
+# restore drill and maintenance. It fits three nodes with 2 CPUs and 4 GiB each, also during a drill.
+# Set the bucket and region, and first create the Secrets of secret-s3.yaml and secret-backup-key.yaml.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
   name: orders
 spec:
   version: "17"
-  instances: 5
-  replication:
-    sync:
-      # If fewer than two of the four replicas are available, commits wait.
-      number: 2
-      durability: required
-    # When several replicas have the same data, prefer these two as the primary.
-    priorities:
-      - instance: orders-1
-        priority: 200
-      - instance: orders-2
-        priority: 200
+  # A commit is acknowledged once a replica has it.
+  instances: 3
   storage:
-    # The size can grow at any time but cannot shrink. The storage class cannot change.
-    size: 200Gi
-    storageClassName: fast
+    size: 20Gi
+  # PostgreSQL's memory settings follow the limit. On larger nodes, raise both values.
   resources:
-    requests:
-      cpu: 4
-      memory: 16Gi
-    limits:
-      memory: 16Gi
+    requests: {cpu: 500m, memory: 1536Mi}
+    limits: {memory: 1536Mi}
   scheduling:
-    nodeSelector:
-      workload: database
-    tolerations:
-      - key: workload
-        operator: Equal
-        value: database
-        effect: NoSchedule
     spread:
-      - topologyKey: kubernetes.io/hostname
-        rule: required
-      - topologyKey: topology.kubernetes.io/zone
+      - {topologyKey: kubernetes.io/hostname, rule: required}
+      - {topologyKey: topology.kubernetes.io/zone}
+    nodeAffinity:
+      # Avoids Karpenter's spot nodes. Use your platform's label.
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms:
+          - matchExpressions: [{key: karpenter.sh/capacity-type, operator: NotIn, values: [spot]}]
   parameters:
-    max_connections: 300
-    work_mem: 32MB
-    # Quote fractions and words such as `on`, which YAML would read as a boolean.
-    log_checkpoints: "on"
-    random_page_cost: "1.1"
-    shared_preload_libraries: pg_stat_statements
+    random_page_cost: 1.1
+    # Also applies to the pooler. Remove it if a client supports only TLS 1.2.
+    ssl_min_protocol_version: TLSv1.3
+  # Applications connect with `pooler-uri` from the Secret orders-app.
+  pooler:
+    instances: 2
+    maxConnections: 20
+    parameters:
+      idle_transaction_timeout: 600
   bootstrap:
     database: orders
     owner: orders
@@ -55,21 +42,37 @@ spec:
     fromStore: IfPresent
   backup:
     stores:
-      # The first store is the default for backups.
       - name: s3
         s3:
           bucket: example-backups
           prefix: postgresql
           region: eu-central-1
-          credentials:
-            secretName: orders-s3
-    # Allows point-in-time recovery from two weeks ago up to the last minute. Use it with schedule-incremental.yaml.
-    walArchive:
-      store: s3
-      recoveryWindowDays: 14
+          credentials: {secretName: orders-s3}
+    # Allows point-in-time recovery from two weeks ago up to the last minute.
+    walArchive: {store: s3, recoveryWindowDays: 14}
     encryption:
-      keySecret:
-        name: orders-encryption
-        key: key
+      keySecret: {name: orders-encryption, key: key}
   # Keep the volumes, credentials and keys if this resource is deleted by mistake or by a GitOps tool.
   deletionPolicy: Retain
+---
+# The first backup starts at once. Times are in UTC.
+apiVersion: matriarch.dev/v1alpha1
+kind: BackupSchedule
+metadata:
+  name: orders-nightly
+spec:
+  cluster: orders
+  method: physical
+  cron: 0 1 * * *
+  retention: {days: 14}
+  # Restores the newest backup every Sunday, and checks it. schedule-drill.yaml adds queries of your own.
+  drill:
+    cron: 0 6 * * 0
+---
+apiVersion: matriarch.dev/v1alpha1
+kind: MaintenanceSchedule
+metadata:
+  name: orders
+spec:
+  cluster: orders
+  window: {start: "02:00", hours: 3}

@@ -98,11 +98,11 @@ class Pooler:
 
 
 def write_settings(
-    folder: Path, port: int, service: Service, mode: str, *, reset: bool = False, size: int = 10
+    folder: Path, port: int, service: Service, mode: str, *, reset: bool = False, size: int = 10, **more: dict[str, str]
 ) -> Path:
     pool = Pool(
         host="127.0.0.1", mode=mode, minimum=min(2, size), maximum=size, clients=100,
-        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000, reset=reset,
+        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000, reset=reset, **more,
     )  # fmt: skip
     text = render(pool, socket_dir=str(folder), tls_folder=str(folder))
     text = text.replace("port=5432", f"port={service.port}").replace("listen_port = 5432", f"listen_port = {port}")
@@ -157,6 +157,6 @@ async def pooler(
         client.terminate()
     await gate.close()
     made.console.close()
-    program.kill()
-    program.wait()
+    made.program.kill()
+    made.program.wait()
     print((folder / "log").read_text()[-4000:])

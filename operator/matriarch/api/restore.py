@@ -26,8 +26,10 @@ from matriarch.api.backup.stores import (
     S3Store,
 )
 from matriarch.api.cluster.postgresql import Bootstrap, Parameters
-from matriarch.api.cluster.rules import PARAMETERS, not_backup, not_pooler
-from matriarch.api.cluster.spec import Annotations, Resources, Scheduling, SecretName
+from matriarch.api.cluster.postgresql_rules import PARAMETERS
+from matriarch.api.cluster.rules import not_backup, not_pooler
+from matriarch.api.cluster.scheduling import Scheduling
+from matriarch.api.cluster.spec import Annotations, Resources, SecretName
 from matriarch.api.cluster.topology import ConversionTarget
 from matriarch.api.model import (
     LIST_ATOMIC,

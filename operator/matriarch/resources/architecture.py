@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from matriarch.api.cluster.scheduling import NodeAffinity, NodeTerm, Scheduling
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.resources import names
 from matriarch.resources.blueprint import Object
@@ -10,9 +11,16 @@ NODE_LABEL = "kubernetes.io/arch"
 
 
 def selected_architecture(cluster: DatabaseCluster) -> str | None:
-    """Return the architecture that the spec's node selector asks for."""
-    scheduling = cluster.spec.scheduling
-    return ((scheduling.node_selector if scheduling else None) or {}).get(NODE_LABEL)
+    """Return the one architecture that the spec's node selector or required node affinity asks for."""
+    scheduling = cluster.spec.scheduling or Scheduling()
+    required = (scheduling.node_affinity or NodeAffinity()).required_during_scheduling_ignored_during_execution
+    of_terms = {_architecture(term) for term in (required.node_selector_terms if required else ())}
+    return (scheduling.node_selector or {}).get(NODE_LABEL) or (of_terms.pop() if len(of_terms) == 1 else None)
+
+
+def _architecture(term: NodeTerm) -> str | None:
+    listed = {v for e in term.match_expressions if (e.key, e.operator) == (NODE_LABEL, "In") for v in e.values or ()}
+    return listed.pop() if len(listed) == 1 else None
 
 
 def inherited_architecture(cluster: DatabaseCluster) -> str | None:

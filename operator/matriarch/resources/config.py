@@ -11,6 +11,7 @@ from matriarch.api.cluster.failover import timeout_seconds
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
 from matriarch.decide.major_upgrade.facts import UPGRADED
 from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
+from matriarch.postgres.config.reserved_parameters import IN_FORCE
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
 
@@ -41,7 +42,7 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
         "priorities": d.priorities,
         "delays": d.delays,
         "reads": d.reads,
-        "parameters": {**b.preload.parameters, **d.parameters},
+        "parameters": {**b.preload.parameters, **{k: v for k, v in d.parameters.items() if k not in IN_FORCE}},
         "extensions_preload": [*PRELOAD, *b.preload.libraries],
         "database": d.database,
         "owner": d.owner,

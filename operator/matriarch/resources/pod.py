@@ -16,13 +16,13 @@ from matriarch.resources.architecture import pin_instance
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.containers import container_security, customize_instance, pod_security, secret_volume
 from matriarch.resources.metadata import with_metadata
+from matriarch.resources.placement import anti_affinity, placement
 
 CONTAINER = "postgres"
 # Seconds. This covers a switchover and the shutdown after a failed one, or a single instance's final checkpoint.
 GRACE = 90
 # Without requests, the database would be the kernel's first choice to kill.
 _DEFAULT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}
-_SPREAD_WEIGHT = 100
 
 
 def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = None) -> Object:
@@ -60,6 +60,7 @@ def pod_hash(b: Blueprint, instance: str) -> str:
 
 
 def _spec(b: Blueprint, instance: str) -> Object:
+    spread = b.cluster.spec.scheduling.spread if b.cluster.spec.scheduling else None
     spec = {
         "serviceAccountName": b.name,
         "hostname": instance,
@@ -69,26 +70,9 @@ def _spec(b: Blueprint, instance: str) -> Object:
         "securityContext": pod_security(has_data=True),
         "containers": [_container(b, instance)],
         "volumes": _volumes(b, instance),
-        "affinity": _affinity(b),
-        **placement(b),
+        **placement(b.cluster.spec, anti_affinity(spread, names.selector(b.name))),
     }
     return customize_instance(spec, b.cluster.spec)
-
-
-def placement(b: Blueprint) -> Object:
-    """Return the Pod spec fields that come from `spec.scheduling` and `spec.imagePullSecrets`, except the affinity."""
-    spec: Object = {}
-    if pull := b.cluster.spec.image_pull_secrets:
-        spec["imagePullSecrets"] = [{"name": s.name} for s in pull]
-    scheduling = b.cluster.spec.scheduling
-    if scheduling is not None:
-        if scheduling.node_selector:
-            spec["nodeSelector"] = dict(scheduling.node_selector)
-        if scheduling.tolerations:
-            spec["tolerations"] = [t.model_dump(by_alias=True, exclude_none=True) for t in scheduling.tolerations]
-        if scheduling.priority_class_name:
-            spec["priorityClassName"] = scheduling.priority_class_name
-    return spec
 
 
 def _container(b: Blueprint, instance: str) -> Object:
@@ -179,25 +163,3 @@ def _volumes(b: Blueprint, instance: str) -> list[Object]:
         ),
         *archive.volumes(b),
     ]
-
-
-def _affinity(b: Blueprint) -> Object:
-    """Build anti-affinity rules. Unlike topology spread, `required` then guarantees one instance per domain."""
-    scheduling = b.cluster.spec.scheduling
-    wanted = [(s.topology_key, s.rule or "preferred") for s in (scheduling.spread if scheduling else None) or ()]
-    if not wanted:
-        wanted = [("kubernetes.io/hostname", "preferred"), ("topology.kubernetes.io/zone", "preferred")]
-    others = {"matchLabels": names.selector(b.name)}
-    preferred, required = [], []
-    for position, (key, rule) in enumerate(wanted):
-        term = {"labelSelector": others, "topologyKey": key}
-        if rule == "required":
-            required.append(term)
-        else:
-            preferred.append({"weight": _SPREAD_WEIGHT // (position + 1), "podAffinityTerm": term})
-    found: Object = {}
-    if preferred:
-        found["preferredDuringSchedulingIgnoredDuringExecution"] = preferred
-    if required:
-        found["requiredDuringSchedulingIgnoredDuringExecution"] = required
-    return {"podAntiAffinity": found}

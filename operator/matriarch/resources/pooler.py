@@ -15,12 +15,14 @@ import json
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.decide.security.pooler import RESETS_SESSIONS
 from matriarch.postgres.config.pgbouncer import Pool, render
+from matriarch.postgres.config.pgbouncer_parameters import READ_AT_START, client_tls
 from matriarch.postgres.import_route import route_secret
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.containers import container_security, pod_security, with_quota_limits
-from matriarch.resources.pod import container_resources, placement
+from matriarch.resources.placement import anti_affinity, placement
+from matriarch.resources.pod import container_resources
 from matriarch.resources.rbac import bound_role, policy_rule
 from matriarch.resources.services import exposure
 
@@ -63,6 +65,8 @@ def settings(b: Blueprint, d: PoolerDefaults, suffix: str) -> str:
         lifetime=d.lifetime_milliseconds,
         reset=b.pooler_resets_sessions,
         read_only=suffix == "ro",
+        parameters=d.parameters,
+        client_tls=client_tls(b.defaults.parameters),
     )
     return render(pool, socket_dir=RUN, tls_folder=TLS)
 
@@ -130,6 +134,7 @@ def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
     selector = names.pooler_selector(b.name, suffix)
     # Nothing shows when the kubelet updates the ConfigMap, so this setting replaces the Pods.
     reset = {RESETS_SESSIONS: "true"} if b.pooler_resets_sessions and d.pool_mode == "transaction" else {}
+    at_start = {f"matriarch.dev/{name}": d.parameters[name] for name in READ_AT_START if name in d.parameters}
     spec: Object = {
         "replicas": d.instances,
         "revisionHistoryLimit": 2,
@@ -144,9 +149,9 @@ def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
                     **selector,
                     **names.NO_MESH,
                 },
-                "annotations": {**names.NO_MESH_ANNOTATIONS, **reset},
+                "annotations": {**names.NO_MESH_ANNOTATIONS, **reset, **at_start},
             },
-            "spec": _pod(b, suffix),
+            "spec": _pod(b, d, suffix),
         },
     }
     metadata = _metadata(b, names.pooler_service(b.name, suffix))
@@ -155,7 +160,7 @@ def _deployment(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
 
 
-def _pod(b: Blueprint, suffix: str) -> Object:
+def _pod(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
     return {
         "serviceAccountName": names.pooler(b.name),
         "enableServiceLinks": False,
@@ -168,8 +173,7 @@ def _pod(b: Blueprint, suffix: str) -> Object:
             {"name": "settings", "configMap": {"name": names.pooler(b.name)}},
             {"name": "tls", "secret": {"secretName": names.pooler_tls(b.name), "defaultMode": 0o440}},
         ],
-        "affinity": _affinity(b, suffix),
-        **placement(b),
+        **_placement(b, d, suffix),
     }
 
 
@@ -225,11 +229,22 @@ def _resources(b: Blueprint) -> Object:
     return with_quota_limits(container_resources(asked, _DEFAULT_REQUESTS), b.cluster.spec)
 
 
-def _affinity(b: Blueprint, suffix: str) -> Object:
-    others = {"matchLabels": names.pooler_selector(b.name, suffix)}
-    keys = ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
-    terms = [
-        {"weight": 100 // n, "podAffinityTerm": {"labelSelector": others, "topologyKey": key}}
-        for n, key in enumerate(keys, 1)
+def _placement(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
+    own = b.cluster.spec.pooler.scheduling if b.cluster.spec.pooler else None
+    spread, labels = (own.spread if own else None) or [], names.pooler_selector(b.name, suffix)
+    fields = placement(b.cluster.spec, anti_affinity([each for each in spread if each.rule != "required"], labels), own)
+    # Required anti-affinity could leave no domain for the extra Pod of a rolling update. These constraints also allow
+    # one Pod per domain, but count each revision separately.
+    constraints = [
+        {
+            "topologyKey": each.topology_key,
+            "maxSkew": 1,
+            "minDomains": d.instances,
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": {"matchLabels": labels},
+            "matchLabelKeys": ["pod-template-hash"],
+        }
+        for each in spread
+        if each.rule == "required"
     ]
-    return {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": terms}}
+    return fields | ({"topologySpreadConstraints": constraints} if constraints else {})

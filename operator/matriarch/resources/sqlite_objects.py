@@ -15,7 +15,8 @@ from matriarch.resources.containers import container_security, customize_instanc
 from matriarch.resources.jobs.job import claim_label, store_mounts, store_volumes
 from matriarch.resources.litestream import SidecarSettings
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.pod import container_resources, placement
+from matriarch.resources.placement import placement
+from matriarch.resources.pod import container_resources
 
 CONTAINER = "sqlite"
 IDENTIFIER = "matriarch.dev/system-identifier"
@@ -68,8 +69,9 @@ def pod(
         made["spec"]["containers"][0]["command"].append("--create")
     if prefer_node is not None:
         node = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [prefer_node]}]}
-        preferred = [{"weight": 100, "preference": node}]
-        made["spec"]["affinity"]["nodeAffinity"] = {"preferredDuringSchedulingIgnoredDuringExecution": preferred}
+        affinity = made["spec"]["affinity"].setdefault("nodeAffinity", {})
+        # The user's preferences must not outweigh this one.
+        affinity["preferredDuringSchedulingIgnoredDuringExecution"] = [{"weight": 100, "preference": node}]
     return with_metadata(b.cluster, made)
 
 
@@ -92,7 +94,7 @@ def _pod(b: Blueprint, sidecar: SidecarSettings | None) -> Object:
         "securityContext": pod_security(has_data=True),
         "containers": [_container(b)],
         "volumes": [{"name": "tmp", "emptyDir": {}}],
-        **placement(b),
+        **placement(b.cluster.spec),
     }
     made = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
     if sidecar is not None:

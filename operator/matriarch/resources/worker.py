@@ -9,6 +9,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.resources.blueprint import Object
 from matriarch.resources.containers import pod_security
 from matriarch.resources.metadata import with_metadata
+from matriarch.resources.placement import placement
 
 
 def deployment_spec(
@@ -28,11 +29,8 @@ def worker_pod(
     cluster: DatabaseCluster, container: Object, volumes: list[Object], account: str | None = None
 ) -> Object:
     """Return a Pod spec with the cluster's placement. Without an `account`, it has no access to the API server."""
-    inherited = cluster.spec.model_dump(by_alias=True, exclude_none=True, include={"scheduling", "image_pull_secrets"})
-    scheduling = {key: value for key, value in inherited.pop("scheduling", {}).items() if key != "spread"}
     return {
-        **inherited,
-        **scheduling,
+        **placement(cluster.spec),
         **({"serviceAccountName": account} if account else {"automountServiceAccountToken": False}),
         "enableServiceLinks": False,
         "securityContext": pod_security(),

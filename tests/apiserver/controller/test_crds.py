@@ -88,10 +88,10 @@ def test_the_parameters_of_a_restore_cannot_change(http: Http, namespace: str) -
 
 def test_kubectl_shows_those_words(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError) as refused:
-        _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"fsync": "off"}}))
+        _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"hba_file": "x"}}))
     assert refused.value.said == (
-        'The DatabaseCluster "orders" is invalid: spec.parameters: Invalid value: "object": parameter fsync is managed'
-        " by Matriarch: it stays on, because an acknowledged write must be on disk. Remove it from parameters"
+        'The DatabaseCluster "orders" is invalid: spec.parameters: Invalid value: "object": parameter hba_file is'
+        " managed by Matriarch: file locations in the container are fixed. Remove it from parameters"
     )
 
 

@@ -15,7 +15,7 @@ from matriarch.api.cluster.postgresql_rules import LOCALE_IS_IMMUTABLE
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import Model, Resource, refusals
 from matriarch.common.units import quantity
-from matriarch.postgres.config.reserved_parameters import OWNED, refusal
+from matriarch.postgres.config.reserved_parameters import IN_FORCE, OWNED, refusal
 from tests.api_cases import BAD, GOOD
 from tests.api_manifests import Bad, manifest
 
@@ -34,8 +34,8 @@ def test_a_good_spec_is_not(what: str, kind: str, change: dict[str, Any]) -> Non
     assert refusals(MODELS[kind].model_validate(manifest(kind, change))) == []
 
 
-@pytest.mark.parametrize("name", sorted(OWNED))
-def test_every_owned_parameter_is_refused_by_name(name: str) -> None:
+@pytest.mark.parametrize("name", sorted(OWNED.keys() - IN_FORCE.keys()))
+def test_a_managed_parameter_without_a_fixed_value_is_refused_by_name(name: str) -> None:
     cluster = DatabaseCluster.model_validate(manifest("DatabaseCluster", {"parameters": {name: "x"}}))
     assert refusals(cluster) == [f"spec.parameters: {refusal(name)}"]
 

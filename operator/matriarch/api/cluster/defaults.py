@@ -50,6 +50,7 @@ class PoolerDefaults:
     idle_timeout_milliseconds: int
     lifetime_milliseconds: int
     pause_timeout_milliseconds: int
+    parameters: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +176,7 @@ def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
         idle_timeout_milliseconds=asked.idle_timeout_milliseconds or 30_000,
         lifetime_milliseconds=asked.lifetime_milliseconds or 3_600_000,
         pause_timeout_milliseconds=pause,
+        parameters=dict(asked.parameters or {}),
     )
 
 

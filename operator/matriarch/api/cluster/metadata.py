@@ -11,7 +11,7 @@ from matriarch.api.cluster.services import ServiceName
 from matriarch.api.model import LIST_SET, Model, Rule
 
 _WORD = "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
-_KEY = f"^([-a-z0-9.]+/)?{_WORD}$"
+LABEL_KEY = f"^([-a-z0-9.]+/)?{_WORD}$"
 # The operator sets these keys, or Kubernetes finds Pods and binds volumes by them. The last two annotations would lift
 # a Pod's AppArmor or seccomp profile, or attach it to a network of the node.
 _RESERVED = {
@@ -22,7 +22,8 @@ _RESERVED = {
 }
 
 ObjectKind = Literal["Pod", "Service", "PersistentVolumeClaim", "Secret"]
-Labels = Annotated[dict[str, Annotated[str, Field(max_length=63, pattern=f"^({_WORD})?$")]], Field(max_length=32)]
+LabelValue = Annotated[str, Field(max_length=63, pattern=f"^({_WORD})?$")]
+Labels = Annotated[dict[str, LabelValue], Field(max_length=32)]
 Annotations = Annotated[dict[str, Annotated[str, Field(max_length=4096)]], Field(max_length=32)]
 
 
@@ -51,6 +52,8 @@ class MetadataEntry(Model):
     """Annotations to add."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
-        _key_rule(dict.fromkeys(_RESERVED, _KEY), "a key is invalid: use the form example.com/team", must_match=True),
+        _key_rule(
+            dict.fromkeys(_RESERVED, LABEL_KEY), "a key is invalid: use the form example.com/team", must_match=True
+        ),
         _key_rule(_RESERVED, "a key is reserved (see docs/cluster/production.md): remove it", must_match=False),
     )

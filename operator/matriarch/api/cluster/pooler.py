@@ -6,8 +6,11 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
+from matriarch.api.cluster.postgresql import Parameters
+from matriarch.api.cluster.scheduling import Scheduling
 from matriarch.api.model import Model, Rule
 from matriarch.api.quantities import RESOURCES, Amount
+from matriarch.postgres.config.pgbouncer_parameters import SETTABLE
 
 Milliseconds = Annotated[int, Field(ge=100, le=86_400_000)]
 
@@ -74,6 +77,11 @@ class Pooler(Model):
     """How long a switchover queues new transactions and waits for open ones. Any still open then fail. Defaults to
     3000. Of no benefit in `session` mode.
     """
+    parameters: Parameters | None = Field(
+        default=None, description=f"PgBouncer settings: {', '.join(f'`{name}`' for name in SETTABLE)}."
+    )
     resources: PoolerResources | None = None
+    scheduling: Scheduling | None = None
+    """Replaces the whole of `spec.scheduling` for poolers. By default they inherit it, except for `spread`."""
 
     rules: ClassVar[tuple[Rule, ...]] = POOLER

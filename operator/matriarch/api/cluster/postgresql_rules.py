@@ -1,13 +1,34 @@
-"""Validation of a DatabaseCluster's pg_hba lines and locale."""
+"""Validation of a DatabaseCluster's parameters, pg_hba lines and locale."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Any
 
 from matriarch.api.model import Rule
 from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.parameter_rules import LANGUAGES
+from matriarch.postgres.config.reserved_parameters import IN_FORCE, OWNED, refusal
+
+
+def _sets(name: str) -> Callable[[Any], bool]:
+    return lambda spec: name in (spec.parameters or {})
+
+
+# The values have no type in the schema, so CEL reaches the map only through `dyn`. It cannot read them, or iterate over
+# the map within its cost budget. There is therefore one rule for each name that has no valid value. The controller
+# checks the other names, and those with capitals.
+PARAMETERS: tuple[Rule, ...] = tuple(
+    Rule(
+        cel=f"!has(dyn(self).parameters) || !has(dyn(self).parameters.{name})",
+        message=refusal(name),
+        field=".parameters",
+        broken=_sets(name),
+    )
+    for name in OWNED
+    if name not in IN_FORCE
+)
 
 # The API server catches the dangerous lines with these two patterns. The controller parses every line.
 _TRUST = r'(?i)^\s*([^\s#]+\s+){3,}"*t"*r"*u"*s"*t"*(\s|,|#|$)'

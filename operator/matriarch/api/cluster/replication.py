@@ -124,7 +124,7 @@ class Replication(Model):
     cascading: Annotated[list[Cascading], Field(max_length=7, json_schema_extra=list_map("instance"))] | None = None
     """Cascading replicas. By default, all replicas stream from the primary."""
     replica_cluster_wal_hours: Annotated[int, Field(ge=0, le=8760)] | None = None
-    """How long this cluster keeps WAL for a disconnected replica cluster, using at most a fifth of the volume. Defaults
+    """How long this cluster keeps WAL for a disconnected replica cluster, up to `max_slot_wal_keep_size`. Defaults
     to 0, which keeps only `wal_keep_size`.
     """
     health_check: HealthCheck | None = None

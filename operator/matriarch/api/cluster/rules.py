@@ -10,12 +10,11 @@ import re
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from matriarch.api.cluster.postgresql_rules import CLIENT_SPEC, LOCALE_IS_IMMUTABLE
+from matriarch.api.cluster.postgresql_rules import CLIENT_SPEC, LOCALE_IS_IMMUTABLE, PARAMETERS
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.cluster.sqlite import IS_SQLITE, SQLITE_SPEC
 from matriarch.api.cluster.topology_rules import TOPOLOGY_OBJECT, TOPOLOGY_SPEC
 from matriarch.api.model import Metadata, Rule
-from matriarch.postgres.config.reserved_parameters import OWNED, refusal
 from matriarch.postgres.version import VERSIONS
 
 NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
@@ -23,28 +22,6 @@ NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
 
 def _words(names: tuple[str, ...]) -> str:
     return "[" + ", ".join(f"'{name}'" for name in names) + "]"
-
-
-# --- parameters ---------------------------------------------------------------------------------------------------
-
-
-def _sets(name: str) -> Callable[[Any], bool]:
-    return lambda spec: name in (spec.parameters or {})
-
-
-# The values have no type in the schema, so CEL reaches the map only through `dyn` and cannot iterate over it within its
-# cost budget. There is therefore one rule per name, and only the controller recognizes a name with capitals.
-PARAMETERS: tuple[Rule, ...] = tuple(
-    Rule(
-        cel=f"!has(dyn(self).parameters) || !has(dyn(self).parameters.{name})",
-        message=refusal(name),
-        field=".parameters",
-        broken=_sets(name),
-    )
-    for name in OWNED
-)
-
-# --- DatabaseCluster ----------------------------------------------------------------------------------------------
 
 
 class SpecFields(Protocol):

@@ -25,6 +25,7 @@ from matriarch.api.cluster.postgresql import HbaRules, Parameters, Tls
 from matriarch.api.cluster.replica import Replica
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.cluster.rules import CLUSTER_OBJECT, CLUSTER_SPEC
+from matriarch.api.cluster.scheduling import Scheduling
 from matriarch.api.cluster.services import ServiceSettings
 from matriarch.api.cluster.status import DatabaseClusterStatus
 from matriarch.api.model import (
@@ -32,7 +33,6 @@ from matriarch.api.model import (
     ClusterName,
     Column,
     InstanceName,
-    Int64,
     Kind,
     Model,
     ObjectName,
@@ -68,43 +68,6 @@ class Resources(Model):
     """Resource limits, such as `cpu: 2` and `memory: 4Gi`."""
 
     rules: ClassVar[tuple[Rule, ...]] = MEMBER_RESOURCES
-
-
-class Toleration(Model):
-    """A toleration, as in a Pod."""
-
-    key: Annotated[str, Field(max_length=316)] | None = None
-    """Taint key. If unset, `Exists` matches all keys."""
-    operator: Literal["Exists", "Equal"] | None = None
-    """Defaults to `Equal`."""
-    value: Annotated[str, Field(max_length=63)] | None = None
-    """Taint value. Omit with `Exists`."""
-    effect: Literal["NoSchedule", "PreferNoSchedule", "NoExecute"] | None = None
-    """Defaults to all effects."""
-    toleration_seconds: Int64 | None = None
-    """How long to tolerate a `NoExecute` taint. Defaults to forever."""
-
-
-class Spread(Model):
-    """Spreads instances across a topology."""
-
-    topology_key: Annotated[str, Field(min_length=1, max_length=316)]
-    """A node label, such as `kubernetes.io/hostname` or `topology.kubernetes.io/zone`."""
-    rule: Literal["required", "preferred"] | None = None
-    """Defaults to `preferred`. With `required`, an instance without a free domain stays Pending."""
-
-
-class Scheduling(Model):
-    """Where instances run."""
-
-    node_selector: Annotated[dict[str, Annotated[str, Field(max_length=63)]], Field(max_length=16)] | None = None
-    """Labels that a node must have."""
-    tolerations: Annotated[list[Toleration], Field(max_length=16, json_schema_extra=LIST_ATOMIC)] | None = None
-    """Tolerations of the instances."""
-    spread: Annotated[list[Spread], Field(max_length=4, json_schema_extra=list_map("topologyKey"))] | None = None
-    """By default, instances prefer different nodes."""
-    priority_class_name: ObjectName | None = None
-    """PriorityClass of all Pods, including backup and restore Jobs."""
 
 
 class SecretName(Model):

@@ -43,7 +43,7 @@ _POSTGRESQL_ONLY = {
 
 def _refuse(path: str, why: str) -> Rule:
     parts = path.split(".")
-    spec_cel = "dyn(self)" if path == "parameters" else "self"  # see PARAMETERS in rules.py
+    spec_cel = "dyn(self)" if path == "parameters" else "self"  # see PARAMETERS in postgresql_rules.py
     is_set = " && ".join(f"has({spec_cel}.{'.'.join(parts[: n + 1])})" for n in range(len(parts)))
 
     def broken(spec: Any) -> bool:

@@ -46,7 +46,7 @@ def selector_conflicts(view: ClusterView) -> list[str]:
     if selected is None or not view.architectures or selected in view.architectures.values():
         return []
     message = (
-        f"spec.scheduling.nodeSelector: the data was written on {cluster_architecture(view)}, and its indexes may miss "
+        f"spec.scheduling: the data was written on {cluster_architecture(view)}, and its indexes may miss "
         f"rows on {selected}; remove {NODE_LABEL}, or restore a logical backup into a new cluster"
     )
     return [message]

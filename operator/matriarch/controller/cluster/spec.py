@@ -19,6 +19,7 @@ from matriarch.decide.cluster.facts import DesiredCluster, Instance
 from matriarch.decide.conditions import LOSS_SEEN
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
+from matriarch.postgres.config.pgbouncer_parameters import setting_problem
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
@@ -46,8 +47,13 @@ def skips_library_check(cluster: DatabaseCluster) -> bool:
 
 
 def findings(defaults: ClusterDefaults, *, own_image: bool) -> list[parameters.Finding]:
+    of_pooler = [
+        parameters.Finding(name, "InvalidParameter", f"spec.pooler.parameters: {problem}")
+        for name, value in (defaults.pooler.parameters if defaults.pooler else {}).items()
+        if (problem := setting_problem(name, value))
+    ]
     try:
-        return parameters.validate(defaults.parameters, defaults.version, own_image=own_image)
+        return parameters.validate(defaults.parameters, defaults.version, own_image=own_image) + of_pooler
     except MatriarchError:
         return []  # an unknown version, which validation has already rejected
 
@@ -114,11 +120,10 @@ def _address(store: BackupStore, folder: str) -> str:
     return backup_store.address(backup_store.StoreLocation(store=store, folder=folder, key=None, cluster=""))
 
 
-def _buffers(defaults: ClusterDefaults) -> Decimal:
-    """Return shared_buffers in bytes, or 0 for an invalid value, which validation reports separately."""
+def _number(defaults: ClusterDefaults, name: str) -> Decimal:
+    """Return a parameter in its own unit. It is 0 if unset or invalid, which validation reports separately."""
     try:
-        known = parameters.catalogue(defaults.version)["shared_buffers"]
-        return known.number(defaults.parameters.get("shared_buffers", "0")) * 8192  # the unit is 8 KiB blocks
+        return parameters.catalogue(defaults.version)[name].number(defaults.parameters.get(name, "0"))
     except (MatriarchError, ValueError):
         return Decimal(0)
 
@@ -128,10 +133,16 @@ def _advice(b: Blueprint) -> list[str]:
     if len(b.instances) == 2 and b.defaults.sync.durability == "required":
         found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
     limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
-    if "memory" in limits and _buffers(b.defaults) >= quantity(limits["memory"]) * 3 / 4:
+    if "memory" in limits and _number(b.defaults, "shared_buffers") * 8192 >= quantity(limits["memory"]) * 3 / 4:
         found.append(
             f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
             "OOM-killed when the buffers fill. A quarter of the limit is usual."
+        )
+    slot_bytes = _number(b.defaults, "max_slot_wal_keep_size") * 2**20
+    if not 0 <= slot_bytes <= quantity(b.cluster.spec.storage.size) / 2:
+        found.append(
+            "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
+            "can fill it, which stops writes."
         )
     if (archive := b.defaults.wal_archive) is not None and not archive.waits:
         found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))

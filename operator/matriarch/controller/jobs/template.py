@@ -22,6 +22,7 @@ from matriarch.repository import spec as repository_spec
 from matriarch.resources import names, sqlite
 from matriarch.resources.architecture import job_selector
 from matriarch.resources.jobs.job import JobTemplate, deadline
+from matriarch.resources.placement import node_affinity
 from matriarch.resources.store_secrets import identity_labels, key_files
 
 
@@ -81,6 +82,7 @@ def job_template(
         store_labels=identity_labels(place.store) if place else {},
         claim=store.claim(place) if place else None,
         node_selector=architecture | ((scheduling.node_selector if scheduling else None) or {}),
+        node_affinity=node_affinity(scheduling),
         tolerations=tuple(
             t.model_dump(by_alias=True, exclude_none=True)
             for t in (scheduling.tolerations if scheduling else None) or ()

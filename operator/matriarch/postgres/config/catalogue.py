@@ -86,7 +86,7 @@ class Parameter:
                 return None
 
     def _is_word(self, value: str) -> bool:
-        words, word = set(self.words), value.lower()
+        words, word = {word.lower() for word in self.words}, value.lower()
         hidden = {"debug"} if "debug2" in words else set()
         if {"on", "off"} <= words:  # these were once booleans, and still accept the other boolean spellings
             hidden |= {"true", "false", "yes", "no", "1", "0"}

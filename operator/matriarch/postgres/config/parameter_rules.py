@@ -148,6 +148,12 @@ def _stack(parameter: Parameter, value: str) -> str | None:
     return None if _whole(parameter, value) <= 7168 else f"{value} exceeds the container's stack size: use 7MB or less"
 
 
+def _archive_timeout(parameter: Parameter, value: str) -> str | None:
+    if 1 <= _whole(parameter, value) <= 1200:
+        return None
+    return f"{value} is not between 1s and 20min: remove it, and a WAL archive gets every commit within about a minute"
+
+
 _HIDES_WARNINGS = ("error", "log", "fatal", "panic")
 
 
@@ -176,6 +182,7 @@ def _per_transaction(_: Parameter, __: str) -> str | None:
 
 
 _CHECKS: Mapping[str, Check] = {
+    "archive_timeout": _archive_timeout,
     "backtrace_functions": _functions,
     "client_encoding": _encoding,
     "commit_timestamp_buffers": _banks,

@@ -14,8 +14,9 @@ from decimal import Decimal
 
 from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
 from matriarch.postgres.config.parameter_rules import special_problem
-from matriarch.postgres.config.reserved_parameters import OWNED, refusal
+from matriarch.postgres.config.reserved_parameters import ALSO_IN_FORCE, IN_FORCE, OWNED, refusal
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
+from matriarch.postgres.config.tls_parameters import tls_problem
 
 __all__ = ["OWNED", "Change", "Finding", "catalogue", "change", "merge", "needs_restart", "validate"]
 
@@ -24,10 +25,13 @@ FLOORS: Mapping[str, tuple[int, str]] = {
     "max_wal_senders": (20, "replication and cloning need WAL senders"),
     "max_replication_slots": (20, "every instance keeps a slot for each of the others"),
     "superuser_reserved_connections": (4, "the agent's probes must connect when clients use all other connections"),
+    "max_slot_wal_keep_size": (64, "a replica would be re-cloned after every restart under load"),
     "min_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
     "max_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
 }
 """The minimum usable value of a parameter, in its own unit, and the reason. PostgreSQL's own ranges allow less."""
+
+_RENAMED = {"ssl_ecdh_curve": "ssl_groups"}  # PostgreSQL 18 still accepts the old name
 
 MAX_PROCESSES = 262_142
 """PostgreSQL does not start if the sum of its process limits exceeds this (MAX_BACKENDS, 2^18 - 1)."""
@@ -92,9 +96,9 @@ def change(old: Mapping[str, str], new: Mapping[str, str], version: str) -> Chan
 
 def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, own_image: bool) -> Finding | None:
     lower = name.lower()
-    if lower in OWNED:
-        return Finding(name, "OwnedParameter", refusal(lower))
-    parameter = known.get(lower)
+    parameter = known.get(lower) or known.get(_RENAMED.get(lower, ""))
+    if lower in OWNED and (parameter is not None or lower not in IN_FORCE):
+        return None if parameter and _is_in_force(parameter, value) else Finding(name, "OwnedParameter", refusal(lower))
     if parameter is None:
         return _check_unknown(name, value, known, version)
     if parameter.context == "internal":
@@ -104,12 +108,18 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
     problem = (
         parameter.problem(value)
         or special_problem(parameter, value, own_image=own_image)
+        or tls_problem(parameter.name, value)
         or _plain(lower, value)
         or _limit(parameter, value)
     )
     if problem:
         return Finding(name, "InvalidParameter", f"parameter {name}: {problem}")
     return None
+
+
+def _is_in_force(parameter: Parameter, value: str) -> bool:
+    values = [table[parameter.name] for table in (IN_FORCE, ALSO_IN_FORCE) if parameter.name in table]
+    return parameter.problem(value) is None and any(not _differs(parameter, value, each) for each in values)
 
 
 def _check_unknown(name: str, value: str, known: Mapping[str, Parameter], version: str) -> Finding | None:
@@ -137,7 +147,7 @@ def _limit(parameter: Parameter, value: str) -> str | None:
     if parameter.name not in FLOORS:
         return None
     least, why = FLOORS[parameter.name]
-    if parameter.number(value) >= least:
+    if parameter.number(value) >= least or parameter.number(value) == -1:  # -1 means no limit
         return None
     return f"{value} is too low, because {why}: use {least}{parameter.unit} or more"
 
@@ -203,10 +213,14 @@ def _meaning(parameter: Parameter, value: str) -> object:
     match parameter.type:
         case "bool":
             return truth(value)
-        case "integer" | "real":
+        case "integer":
+            return round(parameter.number(value))
+        case "real":
             return parameter.number(value)
         case "enum":
-            return value.lower()
+            return value.lower() if truth(value) is None else truth(value)
+        case _ if parameter.name in ("listen_addresses", "log_destination"):
+            return {item.strip().strip('"') for item in value.lower().split(",")}
         case _:
             return value
 

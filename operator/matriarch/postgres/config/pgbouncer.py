@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
+
+from matriarch.postgres.config.pgbouncer_parameters import ini_values
 
 POOLER_ROLE = "matriarch_pooler"
 """PgBouncer's own role, which can only look up clients' password verifiers. It logs in with a certificate."""
@@ -44,6 +46,9 @@ class Pool:
     reset: bool = False
     """Whether session state is discarded after every transaction. Session mode always discards it between clients."""
     read_only: bool = False
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    """The user's settings, as in the spec."""
+    client_tls: Mapping[str, str] = field(default_factory=dict)
 
 
 _RESET = (
@@ -118,6 +123,8 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
                 "log_connections": "0",
                 "log_disconnections": "0",
                 "log_stats": "0",
+                **pool.client_tls,
+                **ini_values(pool.parameters),
             },
         }
     )

@@ -1,4 +1,4 @@
-"""The parameters that users cannot set, each with the reason shown to them.
+"""The parameters that users cannot change, each with the reason shown to them.
 
 Matriarch's guarantees depend on these keeping the values that it sets. Each reason completes the message that
 `refusal()` builds.
@@ -32,7 +32,6 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
             "hot_standby",
             "hot_standby_feedback",
             "idle_replication_slot_timeout",
-            "max_slot_wal_keep_size",
             "primary_conninfo",
             "primary_slot_name",
             "recovery_min_apply_delay",
@@ -68,8 +67,8 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
         ("update_process_title",),
     ),
     (
-        "WAL archiving depends on it; use spec.backup",
-        ("archive_command", "archive_library", "archive_mode", "archive_timeout"),
+        "WAL archiving depends on it; use spec.backup.walArchive",
+        ("archive_command", "archive_library", "archive_mode"),
     ),
     (
         "clients and instances rely on it to connect",
@@ -95,19 +94,13 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
             "ssl",
             "ssl_ca_file",
             "ssl_cert_file",
-            "ssl_ciphers",
             "ssl_crl_dir",
             "ssl_crl_file",
             "ssl_dh_params_file",
-            "ssl_ecdh_curve",
-            "ssl_groups",
             "ssl_key_file",
-            "ssl_max_protocol_version",
-            "ssl_min_protocol_version",
             "ssl_passphrase_command",
             "ssl_passphrase_command_supports_reload",
             "ssl_prefer_server_ciphers",
-            "ssl_tls13_ciphers",
         ),
     ),
     (
@@ -149,9 +142,65 @@ GROUPS: tuple[tuple[str, tuple[str, ...]], ...] = (
 )
 
 OWNED: Mapping[str, str] = MappingProxyType({name: reason for reason, names in GROUPS for name in names})
-"""Maps each lowercase parameter name to the reason why users cannot set it."""
+"""Maps each lowercase parameter name to the reason why users cannot change it."""
+
+_ON = (
+    "fsync", "full_page_writes", "hot_standby", "hot_standby_feedback", "recovery_target_inclusive", "ssl",
+    "ssl_prefer_server_ciphers", "sync_replication_slots", "synchronous_commit", "syslog_sequence_numbers",
+    "syslog_split_messages", "update_process_title", "wal_log_hints",
+)  # fmt: skip
+_OFF = (
+    "allow_alter_system", "bonjour", "data_sync_retry", "exit_on_error", "gss_accept_delegation",
+    "ignore_checksum_failure", "ignore_invalid_pages", "krb_caseins_users", "log_truncate_on_rotation",
+    "logging_collector", "restart_after_crash", "ssl_passphrase_command_supports_reload",
+    "wal_receiver_create_temp_slot", "zero_damaged_pages",
+)  # fmt: skip
+_EMPTY = (
+    "archive_cleanup_command", "archive_library", "bonjour_name", "oauth_validator_libraries", "recovery_end_command",
+    "recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid",
+    "restore_command", "ssl_crl_dir", "ssl_crl_file", "ssl_dh_params_file", "ssl_passphrase_command",
+    "unix_socket_group",
+)  # fmt: skip
+IN_FORCE: Mapping[str, str] = {
+    **dict.fromkeys(_ON, "on"),
+    **dict.fromkeys(_OFF, "off"),
+    **dict.fromkeys(_EMPTY, ""),
+    "archive_mode": "always",
+    "dynamic_library_path": "$libdir",
+    "event_source": "PostgreSQL",
+    "extension_control_path": "$system",
+    "idle_replication_slot_timeout": "0",
+    "jit_provider": "llvmjit",
+    "listen_addresses": "*",
+    "log_destination": "stderr",
+    "log_directory": "log",
+    "log_file_mode": "0600",
+    "log_filename": "postgresql-%Y-%m-%d_%H%M%S.log",
+    "log_rotation_age": "1d",
+    "log_rotation_size": "10MB",
+    "password_encryption": "scram-sha-256",
+    "port": "5432",
+    "recovery_min_apply_delay": "0",
+    "recovery_target_action": "pause",
+    "recovery_target_timeline": "latest",
+    "syslog_facility": "local0",
+    "syslog_ident": "postgres",
+    "unix_socket_permissions": "0700",
+    "wal_level": "logical",
+    "wal_receiver_status_interval": "1s",
+    "wal_receiver_timeout": "1min",
+    "wal_retrieve_retry_interval": "100ms",
+    "wal_sender_timeout": "1min",
+}
+"""The values on an ordinary replica of a cluster that archives WAL, as `SHOW` prints them.
+
+A spec may repeat them. That has no effect: agents do not receive them, and still deviate where they must, as on a
+delayed replica. Paths in the container and values that differ between instances are left out.
+"""
+ALSO_IN_FORCE: Mapping[str, str] = {"wal_sender_timeout": "5s"}  # between instances
 
 
 def refusal(name: str) -> str:
     """Return the error message for a user who set `name`. The API server's validation uses the same text."""
-    return f"parameter {name} is managed by Matriarch: {OWNED[name]}. Remove it from parameters"
+    alternative = f", or set it to {IN_FORCE[name]}" if IN_FORCE.get(name) else ""
+    return f"parameter {name} is managed by Matriarch: {OWNED[name]}. Remove it from parameters{alternative}"

@@ -64,7 +64,6 @@ _OWNED = {
     "logging_collector": "off",
     "log_destination": "stderr",
     "ssl": "on",
-    "ssl_min_protocol_version": "TLSv1.2",
     "password_encryption": "scram-sha-256",
     "unix_socket_permissions": "0700",
 }
@@ -78,6 +77,7 @@ ARCHIVE_RETRY = "5s"
 # Defaults that users can override.
 _DEFAULTS = {
     "log_line_prefix": "%m [%p] %q%u@%d %a ",
+    "ssl_min_protocol_version": "TLSv1.2",
     "log_lock_waits": "on",
     "log_timezone": "UTC",
     "timezone": "UTC",
@@ -188,6 +188,8 @@ def render_main(
     values.update(_ARCHIVE[settings.archive])
     if not settings.use_archive_timeout:
         values["archive_timeout"] = "0"
+    elif settings.archive == "on" and "archive_timeout" in settings.parameters:
+        values["archive_timeout"] = settings.parameters["archive_timeout"]
     values.update(
         {
             "cluster_name": instance,
@@ -197,7 +199,6 @@ def render_main(
             "ssl_cert_file": f"{tls_folder}/server.crt",
             "ssl_key_file": f"{tls_folder}/server.key",
             "ssl_ca_file": f"{tls_folder}/ca.crt",
-            "max_slot_wal_keep_size": _megabytes(slot_limit(settings.volume)),
         }
     )
     if settings.delay:
@@ -293,7 +294,7 @@ def computed_sizes(settings: ServerSettings) -> dict[str, str]:
     `effective_cache_size` is three quarters. `work_mem` lets every connection run one sort within another quarter.
     `max_wal_size` is at most an eighth of the volume, so that WAL does not fill a small volume.
     """
-    sizes: dict[str, int] = {}
+    sizes = {"max_slot_wal_keep_size": slot_limit(settings.volume)}
     memory = settings.memory
     if memory:
         connections = _integer(settings.parameters.get("max_connections"), SHARED_DEFAULTS["max_connections"])

@@ -99,6 +99,8 @@ class JobTemplate:
     password: str | None = None
     """The Secret with a `password`, if the server requires one in addition to the certificate."""
     node_selector: Mapping[str, str] = field(default_factory=dict)
+    node_affinity: Mapping[str, Any] = field(default_factory=dict)
+    """The entry for the Pod's `affinity`."""
     tolerations: tuple[Mapping[str, Any], ...] = ()
     priority_class: str | None = None
     fills: str | None = None
@@ -252,8 +254,8 @@ def _pod(template: JobTemplate) -> Object:
         # The first Job may bind the volume to its node, where physical backups then need an instance.
         near_instance = {"weight": 10, "podAffinityTerm": _on_the_node_of(names.selector(template.cluster))}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred, near_instance]
-    if beside:
-        pod["affinity"] = {"podAffinity": beside}
+    if affinity := {**template.node_affinity, **({"podAffinity": beside} if beside else {})}:
+        pod["affinity"] = affinity
     if template.node_selector:
         pod["nodeSelector"] = dict(template.node_selector)
     if template.priority_class:

@@ -56,3 +56,9 @@ def test_cascading_replicas_replace_no_pod_and_change_nothing_for_others() -> No
     assert told.cascading == {"orders-4": "orders-2"}
     assert told.desired_quorum.nonvoting == desired_cluster(asked).nonvoting == ("orders-4",)
     assert told.number == 1
+
+
+@pytest.mark.parametrize(("limit", "warns"), [("5GB", False), ("6GB", True), ("-1", True)])
+def test_a_slot_limit_that_can_fill_the_volume_is_reported(limit: str, warns: bool) -> None:
+    b = blueprint(instances=3, storage={"size": "10Gi"}, parameters={"max_slot_wal_keep_size": limit})
+    assert bool(desired_cluster(b).advice) is warns

@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
 from matriarch.postgres.config.parameter_rules import LANGUAGES
 from matriarch.postgres.config.parameters import Change, change, merge, needs_restart, validate
-from matriarch.postgres.config.reserved_parameters import GROUPS, OWNED
+from matriarch.postgres.config.reserved_parameters import GROUPS, IN_FORCE, OWNED
 
 GOOD = [
     {},
@@ -49,7 +49,7 @@ BAD = [
         "OwnedParameter",
         (
             "parameter fsync is managed by Matriarch: it stays on, because an acknowledged write must be on disk."
-            " Remove it from parameters"
+            " Remove it from parameters, or set it to on"
         ),
     ),
     (
@@ -314,3 +314,33 @@ def test_the_locales_are_those_of_the_image() -> None:
 )
 def test_parameters_are_checked_by_version(parameters: dict[str, str], on_17: list[str], on_18: list[str]) -> None:
     assert [[f.reason for f in validate(parameters, version)] for version in ("17", "18")] == [on_17, on_18]
+
+
+@pytest.mark.parametrize("name", sorted(OWNED))
+def test_a_managed_parameter_is_accepted_only_at_the_value_in_force(name: str) -> None:
+    assert [f.reason for value in ("x", "7") for f in validate({name: value}, "18")] == ["OwnedParameter"] * 2
+    if name in IN_FORCE:
+        assert validate({name: IN_FORCE[name]}, "18") == []
+
+
+@pytest.mark.parametrize(
+    ("name", "accepted", "refused"),
+    [
+        ("FSync", ["ON", "t", "Ye", "1"], ["of", "F", "o", ""]),
+        ("synchronous_commit", ["On", "TRUE", "yes", "1"], ["t", "Local", "remote_apply", "0"]),
+        ("wal_level", ["LOGICAL"], ["hot_standby"]),
+        ("wal_sender_timeout", ["60s", "5000", "5 s", "5e3ms", "0x1388", "5000.4"], ["5", "5S", "0"]),
+        ("unix_socket_permissions", ["448"], ["700"]),
+        ("log_destination", ["STDERR "], ["stderr,csvlog"]),
+        ("archive_timeout", ["10", "45s", "5min"], ["0", "100ms", "1h"]),
+        ("max_slot_wal_keep_size", ["64", "10GB", "-1"], ["0", "63MB", "-2"]),
+        ("ssl_min_protocol_version", ["TLSv1.2", "tlsv1.3"], ["TLSv1.1", "1.3", ""]),
+        ("ssl_max_protocol_version", ["", "TLSv1.3"], ["TLSv1.2"]),
+        ("ssl_ecdh_curve", ["prime256v1", "secp384r1"], ["secp224r1", "secp384", ""]),
+        ("ssl_groups", ["X25519:prime256v1"], ["X25519:X25519", "X25519MLKEM768", "X25519,X448"]),
+        ("ssl_tls13_ciphers", ["", "TLS_AES_256_GCM_SHA384"], ["TLS_AES_128_CCM_8_SHA256"]),
+        ("ssl_ciphers", ["HIGH:MEDIUM:+3DES:!aNULL", "ECDHE+AESGCM"], ["ALL", "HIHG", "", "ECDHE+AESGCM:@SECLEVEL=5"]),
+    ],
+)
+def test_spellings_and_stricter_values(name: str, accepted: list[str], refused: list[str]) -> None:
+    assert [value for value in accepted + refused if not validate({name: value}, "18")] == accepted

@@ -47,7 +47,7 @@ def test_what_the_protocol_needs_is_there_and_wins() -> None:
 
 
 def test_all_that_is_fixed_is_refused_to_users() -> None:
-    fixed = set(_OWNED) | {"max_slot_wal_keep_size", "cluster_name", "port", "ssl_key_file", "primary_conninfo"}
+    fixed = set(_OWNED) | {"cluster_name", "port", "ssl_key_file", "primary_conninfo"}
     assert fixed <= set(OWNED)
 
 
@@ -107,7 +107,7 @@ def test_sizes_fit_what_there_is(memory: int, volume: int, connections: int) -> 
 
 
 def test_without_a_limit_postgresqls_own_sizes_stay() -> None:
-    assert set(computed_sizes(ServerSettings())) == {"wal_keep_size"}
+    assert set(computed_sizes(ServerSettings())) == {"wal_keep_size", "max_slot_wal_keep_size"}
 
 
 def test_users_win_over_computed_sizes() -> None:
@@ -198,3 +198,10 @@ def test_replication_origins_have_their_own_limit_on_18(configured, in_use, expe
     name = "max_active_replication_origins"
     settings = ServerSettings(parameters={name: configured} if configured else {})
     assert _render(settings, {} if in_use is None else {name: in_use}).get(name) == expected
+
+
+def test_the_users_archive_timeout_applies_only_while_wal_is_archived() -> None:
+    given = {"archive_timeout": "10s"}
+    assert _render(ServerSettings(given, archive="on"))["archive_timeout"] == "10s"
+    assert _render(ServerSettings(given, archive="ready"))["archive_timeout"] == "0"
+    assert _render(ServerSettings(given, archive="on", use_archive_timeout=False))["archive_timeout"] == "0"

@@ -1,0 +1,44 @@
+"""Translate `scheduling` into the fields of a Pod spec."""
+
+from __future__ import annotations
+
+from matriarch.api.cluster.scheduling import Scheduling, Spread
+from matriarch.api.cluster.spec import DatabaseClusterSpec
+from matriarch.resources.blueprint import Object
+
+_DEFAULT_SPREAD = [Spread(topology_key="kubernetes.io/hostname"), Spread(topology_key="topology.kubernetes.io/zone")]
+_SPREAD_WEIGHT = 100
+
+
+def placement(spec: DatabaseClusterSpec, affinity: Object | None = None, override: Scheduling | None = None) -> Object:
+    """Return the fields that come from `imagePullSecrets` and `scheduling`, except for `spread`.
+
+    `affinity` has the Pod's rules about other Pods. `override` replaces `spec.scheduling`.
+    """
+    scheduling = override or spec.scheduling or Scheduling()
+    fields = {
+        "imagePullSecrets": [{"name": secret.name} for secret in spec.image_pull_secrets or ()],
+        "affinity": (affinity or {}) | node_affinity(scheduling),
+        **scheduling.model_dump(by_alias=True, exclude_none=True, exclude={"spread", "node_affinity"}),
+    }
+    return {name: value for name, value in fields.items() if value}
+
+
+def node_affinity(scheduling: Scheduling | None) -> Object:
+    """Return the entry for a Pod's `affinity`, if there is one."""
+    given = scheduling.node_affinity if scheduling else None
+    rules = given.model_dump(by_alias=True, exclude_none=True) if given else {}
+    return {"nodeAffinity": rules} if rules else {}
+
+
+def anti_affinity(spread: list[Spread] | None, labels: dict[str, str]) -> Object:
+    """Return the entry for `affinity` that keeps the Pods with `labels` apart. `required` allows one per domain."""
+    rules: Object = {}
+    for position, each in enumerate(spread or _DEFAULT_SPREAD, 1):
+        term = {"labelSelector": {"matchLabels": labels}, "topologyKey": each.topology_key}
+        if each.rule == "required":
+            rules.setdefault("requiredDuringSchedulingIgnoredDuringExecution", []).append(term)
+        else:
+            weighted = {"weight": _SPREAD_WEIGHT // position, "podAffinityTerm": term}
+            rules.setdefault("preferredDuringSchedulingIgnoredDuringExecution", []).append(weighted)
+    return {"podAntiAffinity": rules}

@@ -1,0 +1,90 @@
+"""The production sample works as it is. Only the store's endpoint, the Secrets and the time of maintenance are set."""
+
+import base64
+import os
+
+import pytest
+import yaml
+
+from dev.host import PROJECT
+from dev.kubectl import holds, wait
+from dev.product import Cluster, Database
+from matriarch.common.units import quantity
+from tests.e2e.operations import another, drill, maintain, window
+
+pytestmark = pytest.mark.timeout(1200)
+
+TIMEOUT = 420
+ALLOCATABLE = {"cpu": "1500m", "memory": "2560Mi"}  # of 2 CPUs and 4 GiB, after the kubelet's reserve and DaemonSets
+
+
+def secret(name, **data):
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
+
+
+def requested(pod_spec, resource):
+    return sum(quantity(container["resources"]["requests"][resource]) for container in pod_spec["containers"])
+
+
+def test_the_production_sample(ground, kubectl, namespace):
+    sample = PROJECT / "manifests/samples/cluster-production.yaml"
+    manifests = {each["kind"]: each for each in yaml.safe_load_all(sample.read_text())}
+    s3, store = ground.s3(), manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
+    store["endpoint"] = s3.endpoint
+    del store["region"]
+    s3.make_bucket(store["bucket"])
+    manifests["MaintenanceSchedule"]["spec"]["window"] = window(is_open=False)
+    kubectl.apply(
+        secret("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
+        secret("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
+        *manifests.values(),
+        namespace=namespace,
+    )
+    cluster = Cluster(kubectl, namespace, "orders")
+    cluster.wait_ready(timeout=TIMEOUT)
+    for name in ("PoolerAvailable", "ArchivingWal"):
+        wait(name, lambda name=name: holds(cluster.get(), name), timeout=TIMEOUT, show=cluster.describe)
+    assert len({cluster.node_of(f"orders-{n}") for n in (1, 2, 3)}) == 3
+
+    uri = cluster.credentials()["pooler-uri"]
+    pooled = Database(uri, kubectl.resolve(uri))
+    pooled.execute("CREATE TABLE item AS SELECT generate_series(1, 1000) AS id")
+    assert pooled.value("SHOW ssl_min_protocol_version") == "TLSv1.3"
+
+    def schedule():
+        return kubectl.need("backupschedule", "orders-nightly", namespace)
+
+    def show():
+        return str(schedule()["status"])
+
+    wait("the first backup", lambda: schedule()["status"].get("lastSuccess"), timeout=TIMEOUT, show=show)
+    drill(kubectl, namespace, "orders-nightly")
+    wait("a passed drill", lambda: holds(schedule(), "Restorable"), timeout=60, show=show)
+    assert [task["outcome"] for task in maintain(cluster, "--task", "analyze")["tasks"]] == ["done"]
+
+    instance = cluster.pod("orders-1")["spec"]
+    pooler = kubectl.need("deployment", "orders-pooler-rw", namespace)["spec"]["template"]["spec"]
+    drill_pod = kubectl.list("job", namespace, "matriarch.dev/job=drill")[0]["spec"]["template"]["spec"]
+    fullest_node = (instance, pooler, pooler, drill_pod)
+    for resource, allocatable in ALLOCATABLE.items():
+        assert sum(requested(pod, resource) for pod in fullest_node) <= quantity(allocatable)
+    affinity = manifests["DatabaseCluster"]["spec"]["scheduling"]["nodeAffinity"]
+    assert all(pod["affinity"]["nodeAffinity"] == affinity for pod in fullest_node)
+
+    target = another(cluster)
+    cluster.hand_over(target)
+    cluster.wait_primary(target)
+    assert pooled.value("WITH gone AS (DELETE FROM item RETURNING id) SELECT count(*) FROM gone") == 1000
+
+    # A rolling update must finish although every node already has a pooler that requires a node of its own.
+    scheduling = {"spread": [{"topologyKey": "kubernetes.io/hostname", "rule": "required"}]}
+    cluster.patch({"pooler": {"instances": 3, "scheduling": scheduling}})
+    wait(
+        "three poolers",
+        lambda: kubectl.need("deployment", "orders-pooler-rw", namespace)["spec"]["replicas"] == 3,
+        timeout=60,
+    )
+    for action in ("status", "restart", "status"):
+        kubectl.run("rollout", action, "-n", namespace, "deployment/orders-pooler-rw", timeout=TIMEOUT)
+    poolers = kubectl.list("pod", namespace, "matriarch.dev/pooler-of=orders")
+    assert len({pod["spec"]["nodeName"] for pod in poolers if "deletionTimestamp" not in pod["metadata"]}) == 3
