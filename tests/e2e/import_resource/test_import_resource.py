@@ -132,3 +132,55 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
     assert old.database().value(NUMBERS) == acknowledged
     assert as_superuser(old, AUDITED, database="app") == str(len(acknowledged))
     assert as_superuser(old, LEFTOVERS, database="app") + as_superuser(new, LEFTOVERS, database="shop") == ""
+
+
+def hosted_pair(kubectl, namespace, script, instances):
+    provider, target = Cluster(kubectl, namespace, "provider"), Cluster(kubectl, namespace, "shop")
+    provider.apply(instances=1)
+    target.apply(instances=instances, pooler={"instances": 1})
+    provider.wait_ready()
+    source = hosted_database(provider, "old-database")
+    source.execute(f"{TABLE}; {script}")
+    target.wait_ready()
+    return provider, source, target
+
+
+def test_a_rollback_returns_every_write_to_a_hosted_database(kubectl, namespace):
+    script = "CREATE UNLOGGED TABLE leader AS SELECT 1 AS term; CREATE TABLE log ()"
+    provider, source, target = hosted_pair(kubectl, namespace, script, instances=1)
+    imported = Import(target)
+    imported.create(source={"secretName": "old-database"}, consent=True, exclude={"tables": ["log"]})
+    imported.reach("Following")
+    pooled(target)
+
+    def scenario():
+        source.execute("UPDATE leader SET term = term + 1")
+        assert imported.reach("CutOver")["writable"] == "target"
+        assert target.database().value("SELECT to_regclass('log') IS NULL")
+        target.database().execute("UPDATE leader SET term = term + 1")
+        assert imported.reach("RolledBack")["writable"] == "source"
+        with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
+            target.database().execute("DELETE FROM writes")
+        imported.reach("Finished")
+
+    assert under_load(scenario, target) == source.value(NUMBERS)
+    assert source.value("TABLE leader") == 3
+    assert as_superuser(provider, LEFTOVERS, database="store") + as_superuser(target, LEFTOVERS, database="app") == ""
+
+
+def test_the_first_copy_survives_the_loss_of_the_targets_primary(kubectl, namespace):
+    script = """CREATE TABLE slow (id int PRIMARY KEY CHECK (current_database() = 'store' OR pg_sleep(0.1)::text = ''));
+                INSERT INTO slow SELECT generate_series(1, 200); INSERT INTO writes (number) VALUES (1)"""
+    provider, source, target = hosted_pair(kubectl, namespace, script, instances=2)
+    imported, former = Import(target), target.primary
+    imported.create(source={"secretName": "old-database"})
+    copying = "SELECT pid FROM pg_stat_progress_copy WHERE relid = to_regclass('slow')"
+    wait("the copy", lambda: as_superuser(target, copying, database="app"), timeout=180)
+    kill(target, former)
+    source.execute("INSERT INTO writes (number) VALUES (2)")
+    wait("a new primary", lambda: target.status().get("primary") not in (None, former), timeout=120)
+    target.wait_ready()
+    for stage in ("Following", "CutOver", "Finished"):
+        imported.reach(stage)
+    assert (target.database().value(NUMBERS), target.database().value("SELECT count(*) FROM slow")) == ([1, 2], 200)
+    assert as_superuser(provider, LEFTOVERS, database="store") + as_superuser(target, LEFTOVERS, database="app") == ""
