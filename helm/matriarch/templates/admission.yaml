@@ -43,6 +43,43 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
+  name: {{ $name }}-durability
+  labels:
+    {{- include "matriarch.labels" . | nindent 4 }}
+spec:
+  # A CRD rule cannot read a parameter's value. The operator refuses these too, but only after they are applied.
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [matriarch.dev]
+        apiVersions: ["*"]
+        operations: [CREATE, UPDATE]
+        resources: [databaseclusters]
+  variables:
+    - name: lowered
+      expression: >-
+        ['fsync', 'full_page_writes', 'synchronous_commit'].filter(name,
+        has(dyn(object).spec.parameters) && name in dyn(object).spec.parameters
+        && !string(dyn(object).spec.parameters[name]).matches('(?i)^(on|1|t|tr|true?|y|yes?)$'))
+  validations:
+    - expression: "size(variables.lowered) == 0 || (oldObject != null && object.spec == oldObject.spec)"
+      messageExpression: >-
+        'parameter ' + variables.lowered[0] + ' is managed by Matriarch: it stays on, because acknowledged writes
+        could otherwise be lost. Remove it from parameters, or set it to on'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ $name }}-durability
+  labels:
+    {{- include "matriarch.labels" . | nindent 4 }}
+spec:
+  policyName: {{ $name }}-durability
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
   name: {{ $name }}-schedule
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}

@@ -535,6 +535,18 @@ def test_an_agent_changes_only_the_readiness_of_its_own_poolers(kubectl: Kubectl
             patch("pooler", change, agent)
 
 
+def test_lowered_durability_is_rejected_when_it_is_applied(kubectl: Kubectl, accounts: str) -> None:
+    def apply(**parameters: object) -> None:
+        kubectl.apply(manifest("DatabaseCluster", {"parameters": parameters}), namespace=accounts)
+
+    with pytest.raises(KubectlError, match="parameter fsync is managed by Matriarch"):
+        apply(fsync="off")
+    apply(fsync=True, full_page_writes=1, synchronous_commit="ON")
+    for name, value in (("full_page_writes", False), ("synchronous_commit", "local")):
+        with pytest.raises(KubectlError, match=f"parameter {name} is managed"):
+            apply(**{name: value})
+
+
 def test_the_only_copy_of_a_key_is_not_deleted_by_mistake(kubectl: Kubectl, accounts: str) -> None:
     secret = {
         "apiVersion": "v1",

@@ -22,6 +22,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
 from matriarch.resources.jobs.job import job
+from tests.refused_customization import required_nodes
 from tests.unit.support.backups_namespace import Namespace, cluster
 from tests.unit.support.sample_jobs import SPEC
 
@@ -81,6 +82,19 @@ async def test_a_kind_without_a_store_is_a_table_entry_and_a_handler(monkeypatch
     template = job_template(env, around, None, VerifyTask(backup="hello"), name="greeting", owner=cluster())
     assert [volume["name"] for volume in job(template)["spec"]["template"]["spec"]["volumes"]] == ["tmp"]
     assert (await Job(JobSpec.from_json(template.task)).run()).message == "hello"
+
+
+async def test_a_job_has_the_clusters_node_affinity_beside_its_own_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kinds, "KINDS", tuple(replace(kind, store=None) for kind in kinds.KINDS))
+    orders, affinity = cluster(), required_nodes("pool", "In", ["db"])
+    orders["spec"]["scheduling"] = {"nodeAffinity": affinity}
+    env = Namespace(orders).env()
+    template = job_template(
+        env, await gather("prod", "orders", env), None, VerifyTask(backup="b"), name="j", owner=orders
+    )
+    rules = job(replace(template, member="orders-1"))["spec"]["template"]["spec"]["affinity"]
+    assert rules["nodeAffinity"] == affinity
+    assert rules["podAffinity"]
 
 
 async def test_a_kind_that_needs_a_store_refuses_a_payload_without_one() -> None:
