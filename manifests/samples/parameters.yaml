@@ -1,4 +1,4 @@
-# PostgreSQL parameters. Unknown names, values out of range and parameters that the operator manages are rejected before
+# PostgreSQL parameters. Unknown names, values out of range and changes to managed parameters are rejected before
 # they reach an instance. A change that needs a restart goes to the replicas first, then to the primary by a switchover.
 # Applying this file over an existing cluster removes its other settings. Add `parameters` to your own manifest, or run:
 #   kubectl patch dbc orders --type merge -p '{"spec":{"parameters":{"work_mem":"64MB"}}}'
