@@ -43,7 +43,8 @@ async def test_a_new_cluster_has_no_findings(server):
         """,
     )
     result = await audit(server)
-    assert (result.findings, result.not_checked) == ((), ())
+    depends_on_mirror = ("outdated-vector", "outdated-pg-partman")
+    assert ([f for f in result.findings if f.id not in depends_on_mirror], result.not_checked) == ([], ())
 
 
 async def test_roles_and_passwords_are_reported_without_a_password_or_verifier(server):
@@ -122,6 +123,14 @@ async def test_pglogical_is_reported_if_it_is_older_than_the_fixes(server):
     is_old = tuple(map(int, version.split("."))) < (2, 4, 8)
     found = [(finding.id, finding.evidence) for finding in (await audit(server)).findings]
     assert found == [("outdated-pglogical", {"version": version})] * is_old
+
+
+async def test_pg_partman_is_reported_until_the_database_is_updated(server):
+    await run(server, "CREATE EXTENSION pg_partman VERSION '5.2.4'")
+    assert severities(await audit(server)) == {("outdated-pg-partman", "pg_partman"): "warning"}
+    await run(server, "ALTER EXTENSION pg_partman UPDATE")
+    version = await server.value("SELECT extversion FROM pg_extension WHERE extname = 'pg_partman'")
+    assert bool((await audit(server)).findings) == (version == "5.2.4")  # The mirror may lack the newer source.
 
 
 async def test_rules_and_sessions_without_tls_are_reported(server):

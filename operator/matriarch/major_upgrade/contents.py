@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.major_upgrade import attribute_versions
+from matriarch.postgres.minimum_versions import find_outdated
 from matriarch.sql.reindex.databases import CLIENT_NAME, read_databases
 from matriarch.sql.server import Server
 
@@ -109,6 +110,15 @@ def require_upgradable(contents: Contents, target: Capabilities) -> None:
             "writes, let their consumers catch up, and drop the slots. Create them again before writes resume.",
             reason=Reason.NOT_UPGRADABLE,
         )
+
+
+def security_warnings(contents: Contents, target: Capabilities) -> list[str]:
+    """Warn if the target's server, or its release of an extension that is in use, lacks published fixes."""
+    used = {name: version for name, version in target.extensions.items() if name in contents.extensions}
+    return [
+        f"In the new image, {outdated}. Use a current image, built with PACKAGE_SOURCE=pgdg."
+        for outdated in find_outdated(target.version, used)
+    ]
 
 
 def tablespace_error(names: list[str]) -> Refused:

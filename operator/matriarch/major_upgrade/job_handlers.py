@@ -33,7 +33,10 @@ async def check(job: Job, task: UpgradeTask) -> Result:
     found = await contents.read_contents(Server.from_spec(job.spec.server, job.spec.server.hosts[0]))
     contents.require_upgradable(found, target)
     await asyncio.to_thread(require_space, Path(task.volume))
-    return job.completed(f"PostgreSQL {task.target} has every extension, and the volume has enough space.")
+    return job.completed(
+        f"PostgreSQL {task.target} has every extension, and the volume has enough space.",
+        warnings=tuple(contents.security_warnings(found, target)),
+    )
 
 
 async def rehearse(job: Job, task: UpgradeTask) -> Result:

@@ -71,7 +71,7 @@ async def upgrade_copy(copy: Path, source: int, result: Path, target: int) -> li
             what = ("--all", "--analyze-only", "--missing-stats-only")
             await run_program(new.program("vacuumdb"), *where, *what, env=_client_options(new))
             await _allow_connections(server, closed, allowed=False)
-    return warnings
+    return contents.security_warnings(found, capabilities) + warnings
 
 
 async def _prepare_copy(server: Server, found: contents.Contents, target: contents.Capabilities) -> dict[str, str]:

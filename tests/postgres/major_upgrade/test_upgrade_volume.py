@@ -15,6 +15,8 @@ from dev import rootfs
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
 from matriarch.jobs.upgrade_spec import UpgradeTask
+from matriarch.postgres.minimum_versions import MINIMUM_MINORS
+from matriarch.postgres.version import parse_version
 from matriarch.repository.spec import ClusterIdentity
 
 pytestmark = pytest.mark.timeout(600)
@@ -293,6 +295,8 @@ def test_stored_results_and_warnings_are_reported_whatever_the_databases_setting
     assert set(re.findall(r"(?:risky|safe)_\w+", own)) == expected
     unicode, extensions = (warning for warning in result.warnings if warning.startswith("pg_upgrade"))
     assert "public.risky_view" in unicode
+    version = parse_version(volume.image.run(["postgres", "--version"]))
+    assert (f"PostgreSQL {version} " in own) == (version.minor < MINIMUM_MINORS[18])
     assert 'ALTER EXTENSION "citext" UPDATE' in extensions
     assert not (volume.path / NEW / "pg_upgrade_output.d").exists()
     advice = """

@@ -125,10 +125,9 @@ _UNPROTECTED_PARTITIONS = f"""
            OR has_table_privilege(r.oid, c.oid, 'DELETE'))
     GROUP BY 1 ORDER BY 1
 """  # noqa: S608 - made of constants
-# The library's version counts, and that is the package's, even before ALTER EXTENSION UPDATE.
-_PGLOGICAL = """
-    SELECT coalesce(default_version, extversion) FROM pg_extension LEFT JOIN pg_available_extensions ON name = extname
-    WHERE extname = 'pglogical'
+_EXTENSIONS = """
+    SELECT extname, coalesce(default_version, extversion), extversion
+    FROM pg_extension LEFT JOIN pg_available_extensions ON name = extname ORDER BY 1
 """
 
 
@@ -204,6 +203,6 @@ async def read_unprotected_partitions(reader: Reader) -> list[UnprotectedPartiti
     return [UnprotectedPartitions(*row) for row in rows or ()]
 
 
-async def read_pglogical_version(reader: Reader) -> str | None:
-    rows = await reader.try_fetch("the version of pglogical", _PGLOGICAL)
-    return str(rows[0][0]) if rows else None
+async def read_extension_versions(reader: Reader) -> list[tuple[str, str, str]]:
+    rows = await reader.try_fetch("the versions of extensions", _EXTENSIONS)
+    return [(name, packaged, installed) for name, packaged, installed in rows or ()]

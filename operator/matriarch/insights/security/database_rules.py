@@ -13,10 +13,9 @@ from matriarch.insights.security.facts import (
     UnprotectedPartitions,
 )
 from matriarch.postgres.config.pgbouncer import LOOKUP_SCHEMA
+from matriarch.postgres.minimum_versions import outdated_extension
 from matriarch.postgres.sql import quote
 from matriarch.reports.insights import Finding
-
-FIXED_PGLOGICAL = (2, 4, 8)
 
 _OWN_SCHEMA = "matriarch"  # In a multi-primary cluster, it has functions that the application is meant to call.
 _PATH_ENTRY = re.compile(r'"(?:[^"]|"")*"|[^,\s]+')
@@ -160,15 +159,21 @@ def unprotected_partitions(database: str, tables: Sequence[UnprotectedPartitions
         )
 
 
-def outdated_pglogical(database: str, version: str | None) -> Iterator[Finding]:
-    if version is not None and tuple(map(int, re.findall(r"\d+", version))) < FIXED_PGLOGICAL:
-        yield Finding(
-            "outdated-pglogical",
-            "warning",
-            "pglogical",
-            f"pglogical {version} predates the fixes for CVE-2026-50735 to CVE-2026-50738",
-            "Use an image or package with pglogical 2.4.8 or later. Until then, replicate only between servers that "
-            "trust each other, and admit only roles that you trust.",
-            {"version": version},
-            database=database,
-        )
+def outdated_extensions(database: str, extensions: Sequence[tuple[str, str, str]]) -> Iterator[Finding]:
+    """Each extension has its name, its packaged version and its installed version."""
+    for name, packaged, installed in extensions:
+        if outdated := outdated_extension(name, packaged, installed):
+            steps = []
+            if outdated_extension(name, packaged):
+                steps.append(f"Use an image or package with {name} {outdated.minimum.version} or later.")
+            if outdated.minimum.needs_update:
+                steps.append(f"Raise the extension's version in the Database, or run ALTER EXTENSION {name} UPDATE.")
+            yield Finding(
+                f"outdated-{name.replace('_', '-')}",
+                "warning",
+                name,
+                str(outdated),
+                " ".join(steps),
+                {"version": outdated.version},
+                database=database,
+            )

@@ -75,5 +75,5 @@ async def _database_findings(reader: Reader, *, shared_state: bool) -> list[Find
         *database_rules.public_grants(database, grants, users),
         *database_rules.public_defaults(database, await collectors.read_public_defaults(reader), users),
         *database_rules.definer_functions(database, await collectors.read_definer_functions(reader), grants, users),
-        *database_rules.outdated_pglogical(database, await collectors.read_pglogical_version(reader)),
+        *database_rules.outdated_extensions(database, await collectors.read_extension_versions(reader)),
     ]

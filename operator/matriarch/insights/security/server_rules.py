@@ -7,12 +7,10 @@ from collections.abc import Iterator, Sequence
 
 from matriarch.decide.role.rotation import acting_role
 from matriarch.insights.security.facts import HbaRule, PlainSessions, Role, ServerSettings
+from matriarch.postgres.minimum_versions import MINIMUM_MINORS, outdated_server
 from matriarch.postgres.sql import quote
-from matriarch.postgres.version import Version, from_number
+from matriarch.postgres.version import from_number
 from matriarch.reports.insights import Finding, Value
-
-KNOWN_MINORS = {15: 20, 16: 14, 17: 12, 18: 7}
-"""The newest minor release of each supported major that this release of Matriarch knows of."""
 
 _ANY_NETMASK = {"0.0.0.0": 4, "::": 6}  # noqa: S104 - netmasks, by IP version
 
@@ -166,18 +164,18 @@ def passwords(roles: Sequence[Role], rules: Sequence[HbaRule]) -> Iterator[Findi
 
 def outdated_version(settings: ServerSettings, notes: list[str]) -> Iterator[Finding]:
     version = from_number(settings.version_number)
-    if version.major < min(KNOWN_MINORS):
+    if version.major < min(MINIMUM_MINORS):
         title = f"PostgreSQL {version.major} no longer receives security fixes"
         fix = "Upgrade to a supported major version, for example with `matriarch move`."
         yield Finding("unsupported-version", "critical", "postgresql", title, fix, {"version": str(version)})
-    elif version.major not in KNOWN_MINORS:
+    elif version.major not in MINIMUM_MINORS:
         notes.append(f"Not checked: the minor version. This release knows no releases of PostgreSQL {version.major}.")
-    elif version < (known := Version(version.major, KNOWN_MINORS[version.major])):
+    elif outdated := outdated_server(version):
         yield Finding(
             "outdated-version",
             "warning",
             "postgresql",
-            f"PostgreSQL {version} lacks the fixes of {known}",
+            f"PostgreSQL {version} lacks the fixes of {outdated.minimum.version}",
             "Install the newest minor release and restart. For a DatabaseCluster, upgrade the operator or spec.image.",
-            {"version": str(version), "newestKnown": str(known)},
+            {"version": str(version), "newestKnown": outdated.minimum.version},
         )

@@ -6,6 +6,7 @@ import pytest
 
 from matriarch.insights.security import database_rules, server_rules
 from matriarch.insights.security.facts import PlainSessions, ServerSettings
+from matriarch.postgres.minimum_versions import MINIMUM_MINORS
 
 
 @pytest.mark.parametrize(
@@ -13,7 +14,7 @@ from matriarch.insights.security.facts import PlainSessions, ServerSettings
     [
         (130022, ["unsupported-version"], 0),
         (170005, ["outdated-version"], 0),
-        (170000 + server_rules.KNOWN_MINORS[17], [], 0),
+        (170000 + MINIMUM_MINORS[17], [], 0),
         (170099, [], 0),
         (990001, [], 1),
     ],
@@ -35,6 +36,18 @@ def test_a_remote_session_without_tls_is_a_warning():
     assert [f.severity for f in server_rules.plain_sessions([PlainSessions("app", "10.0.0.7", 2)])] == ["warning"]
 
 
-@pytest.mark.parametrize(("version", "count"), [("2.4.5", 1), ("2.4.8", 0), ("2.4.10", 0), (None, 0)])
-def test_pglogical_versions(version, count):
-    assert len(list(database_rules.outdated_pglogical("app", version))) == count
+@pytest.mark.parametrize(
+    ("name", "packaged", "installed", "expected"),
+    [
+        ("pglogical", "2.4.5", "2.4.5", ["outdated-pglogical"]),
+        ("pglogical", "2.4.8", "2.4.5", []),
+        ("pglogical", "2.4.10", "2.4.10", []),
+        ("vector", "0.8.0.google-3", "0.8.0", ["outdated-vector"]),
+        ("vector", "0.8.7", "0.8.0", []),
+        ("pg_partman", "5.5.0", "5.2.4", ["outdated-pg-partman"]),
+        ("pg_partman", "5.5.0", "5.5.0", []),
+        ("citext", "1.0", "1.0", []),
+    ],
+)
+def test_extension_versions(name, packaged, installed, expected):
+    assert [f.id for f in database_rules.outdated_extensions("app", [(name, packaged, installed)])] == expected
