@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from dev.host import DevError
@@ -38,13 +39,7 @@ def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
     work = folder / "debian"
     work.mkdir()
     try:
-        apt = ["apt-get", *(["-c", str(_configure(work, suite))] if suite else [])]
-        if _run(*apt, "download", "-q", package, cwd=work).returncode:
-            _run(*apt, "update", "-q", cwd=work)  # the list of packages may be old, or was never fetched
-            done = _run(*apt, "download", "-q", package, cwd=work)
-            if done.returncode:
-                raise DevError(f"apt-get download {package}: {done.stderr.strip()[-300:]}")
-        for found in work.glob("*.deb"):
+        for found in download([package], work, suite=suite):
             done = _run("dpkg-deb", "--extract", str(found), "all", cwd=work)
             if done.returncode:
                 raise DevError(f"dpkg-deb: {done.stderr.strip()[-300:]}")
@@ -55,6 +50,17 @@ def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
         raise DevError(f"Debian's package {package} is not as expected: {e}") from e
     finally:
         shutil.rmtree(work, ignore_errors=True)
+
+
+def download(packages: Sequence[str], folder: Path, *, suite: str = "") -> list[Path]:
+    """Download packages into an empty folder, and return their files."""
+    apt = ["apt-get", *(["-c", str(_configure(folder, suite))] if suite else [])]
+    if _run(*apt, "download", "-q", *packages, cwd=folder).returncode:
+        _run(*apt, "update", "-q", cwd=folder)  # the list of packages may be old, or was never fetched
+        done = _run(*apt, "download", "-q", *packages, cwd=folder)
+        if done.returncode:
+            raise DevError(f"apt-get download {' '.join(packages)}: {done.stderr.strip()[-300:]}")
+    return sorted(folder.glob("*.deb"))
 
 
 def _configure(work: Path, suite: str) -> Path:

@@ -4,6 +4,7 @@
     python -m dev.images build postgres-18   an image that is built only when it is named
     python -m dev.images build --env      the same as lines for a shell
     python -m dev.images build --packages "a b"      add Debian packages to the PostgreSQL images
+    python -m dev.images build --package-source pgdg   take PostgreSQL from its project's apt repository
     python -m dev.images build --platform linux/amd64   build for another architecture
     python -m dev.images build --refresh  pull the base and install Debian's current packages
     python -m dev.images names            what the names would be, without building
@@ -12,13 +13,15 @@ Docker builds the images if its engine answers, and buildah otherwise. A tag is 
 the time of the last refresh. An image whose tag exists is not built again.
 
 Each option is also a variable, which applies wherever the development tools build or name an image:
-MATRIARCH_PACKAGES, MATRIARCH_PLATFORM and MATRIARCH_REFRESH=1. MATRIARCH_TESTING_ARCHIVE replaces the mirror for what
-comes from Debian testing, for example with a snapshot.
+MATRIARCH_PACKAGES, MATRIARCH_PACKAGE_SOURCE, MATRIARCH_PLATFORM and MATRIARCH_REFRESH=1. MATRIARCH_TESTING_ARCHIVE
+replaces the mirror for what comes from Debian testing, for example with a snapshot. MATRIARCH_PGDG_MIRROR replaces the
+PostgreSQL project's repository and its archive, and MATRIARCH_PGDG_KEY names the file with that mirror's public key.
 """
 
 from __future__ import annotations
 
 import argparse
+import base64
 import contextlib
 import functools
 import hashlib
@@ -45,16 +48,18 @@ KEPT = 4  # archives of each image that stay in the cache
 LAST_REFRESH = STATE / "images-refreshed"  # not in the cache: without this file, builds would return to older images
 PLATFORMS = ("linux/amd64", "linux/arm64")
 
-_PACKAGE_NAME = re.compile(r"[a-z0-9][a-z0-9.+-]*[a-z0-9+]")  # apt would remove a package whose name is followed by -
+# apt would remove a package whose name is followed by -
+_PACKAGE_NAME = re.compile(r"[a-z0-9][a-z0-9.+-]*[a-z0-9+](=\d[\w.+~-]*)?")
 _PACKAGE_ERROR = re.compile(r"^(?:#\d+ [\d.]+ )?(PACKAGES: .*)", re.MULTILINE)  # BuildKit prefixes the step and time
-_WARNING = re.compile(r"^(?:#\d+ [\d.]+ )?(WARNING: the mirror .*)", re.MULTILINE)
+_WARNING = re.compile(r"^(?:#\d+ [\d.]+ )?(WARNING: (?:the mirror|version) .*|W: Failed to fetch .*)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
     """One image: the folder of its Containerfile, its lock, the package that is copied in last; all below `root`.
 
-    An image with a `parent` adds a newer PostgreSQL to the runtime of that image, and has its lock.
+    An image with a `parent` adds a newer PostgreSQL to the runtime of that image, and has its lock. With PGDG's
+    packages, the parent's Containerfile installs both versions instead.
     """
 
     name: str
@@ -63,12 +68,12 @@ class Recipe:
 
     @property
     def parent(self) -> Recipe | None:
-        return Recipe(self.parent_name, self.root) if self.parent_name else None
+        return Recipe(self.parent_name, self.root) if self.parent_name and package_source() == "debian" else None
 
     @property
     def folder(self) -> Path:
         """The Containerfile and what else it builds from."""
-        return self.root / "images" / self.name
+        return self.root / "images" / (self.name if self.parent else self.parent_name or self.name)
 
     @property
     def containerfile(self) -> Path:
@@ -137,6 +142,25 @@ def extra_packages() -> list[str]:
     return names
 
 
+def package_source() -> str:
+    """Return where PostgreSQL and its extensions come from: `debian`, or `pgdg` for the PostgreSQL project."""
+    source = os.environ.get("MATRIARCH_PACKAGE_SOURCE") or "debian"
+    if source not in {"debian", "pgdg"}:
+        raise DevError(f"PACKAGE_SOURCE is {source!r}; set it to debian or pgdg")
+    return source
+
+
+def _pgdg_mirror() -> dict[str, str]:
+    """These are build arguments and not secrets, so that another mirror or key never reuses a cached layer."""
+    url, key_file = (os.environ.get(f"MATRIARCH_PGDG_{name}", "") for name in ("MIRROR", "KEY"))
+    if url and not re.fullmatch(r"https?://[^@\s]+", url):
+        raise DevError("MATRIARCH_PGDG_MIRROR must be an HTTP(S) URL without credentials, because the image records it")
+    key = Path(key_file).read_bytes() if Path(key_file).is_file() else b""
+    if key_file and (b"BEGIN PGP PUBLIC KEY" not in key or b"PRIVATE KEY" in key):
+        raise DevError(f"MATRIARCH_PGDG_KEY: {key_file} is not a file from `gpg --export --armor`")
+    return {"PGDG_MIRROR": url, "PGDG_KEY": base64.b64encode(key).decode()}
+
+
 def requested_platform() -> str:
     """Return the platform to build for, or "" for the engine's own."""
     name = os.environ.get("MATRIARCH_PLATFORM", "")
@@ -199,11 +223,15 @@ def _image_for_package(name: str) -> str:
 
 
 def _build_arguments(recipe: Recipe) -> dict[str, str]:
+    installs_for = {recipe.name, recipe.folder.name}
     arguments = {
         "REFRESH": last_refresh(),
-        "PACKAGES": " ".join(name for name in extra_packages() if _image_for_package(name) == recipe.name),
-        "TESTING_ARCHIVE": os.environ.get("MATRIARCH_TESTING_ARCHIVE", "") if recipe.name != "operator" else "",
+        "PACKAGES": " ".join(name for name in extra_packages() if _image_for_package(name) in installs_for),
     }
+    if recipe.name != "operator" and package_source() == "pgdg":
+        arguments |= {"PACKAGE_SOURCE": "pgdg", "MAJOR": recipe.name.partition("-")[2], **_pgdg_mirror()}
+    elif recipe.name != "operator":
+        arguments["TESTING_ARCHIVE"] = os.environ.get("MATRIARCH_TESTING_ARCHIVE", "")
     return {name: value for name, value in arguments.items() if value}
 
 
@@ -253,8 +281,14 @@ def _succeeds_within(seconds: float, *argv: str) -> bool:
     return True
 
 
+def need_buildx() -> None:
+    if not succeeds("docker", "buildx", "version", timeout=60):
+        raise DevError("building the images needs Docker's buildx; install docker-buildx or docker-buildx-plugin")
+
+
 def _need_engine() -> None:
     if engine() == "docker":
+        need_buildx()
         return
     if not shutil.which("buildah") or not (os.environ.get("MATRIARCH_BASE") or base.can_bootstrap()):
         raise DevError(
@@ -328,11 +362,12 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
             stdin=subprocess.DEVNULL,
             timeout=3600,
             check=False,
+            umask=0o022,  # buildah passes it on to the build steps
             env={**os.environ, "DOCKER_BUILDKIT": "1"},
         )
     if done.returncode:
         raise DevError(f"building {name} failed (the full log is {log}):\n{_cause(log.read_text(errors='replace'))}")
-    for warning in _WARNING.findall(log.read_text(errors="replace")):
+    for warning in dict.fromkeys(_WARNING.findall(log.read_text(errors="replace"))):
         say(warning)
 
 
@@ -455,15 +490,16 @@ def main() -> None:
         sub.add_argument("image", nargs="*", choices=[*recipes, "all", []], help="default: postgres and operator")
         sub.add_argument("--env", action="store_true", help="lines for a shell instead of JSON")
         sub.add_argument("--packages", help="Debian packages to add to the PostgreSQL images, separated by spaces")
+        sub.add_argument("--package-source", help="debian (default), or pgdg for the PostgreSQL project's packages")
         sub.add_argument("--platform", help=f"{' or '.join(PLATFORMS)} (default: the engine's own)")
         if verb == "build":
             sub.add_argument("--refresh", action="store_const", const="1", help="pick up Debian's security updates")
     args = parser.parse_args()
-    for option in ("packages", "platform", "refresh"):
+    for option in ("packages", "package_source", "platform", "refresh"):
         if (value := getattr(args, option, None)) is not None:
             os.environ[f"MATRIARCH_{option.upper()}"] = value
     try:
-        extra_packages()  # Bad options are refused before a refresh is recorded.
+        _build_arguments(RECIPES["postgres"])  # Bad options are refused before a refresh is recorded.
         requested_platform()
         chosen = list(recipes) if "all" in args.image else args.image or list(RECIPES)
         images = {n: build(recipes[n]) if args.verb == "build" else archived(image_name(recipes[n])) for n in chosen}

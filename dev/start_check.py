@@ -19,7 +19,18 @@ MAJOR_VERSIONS = {"operator": (), "postgres": ("17",), "postgres-18": ("17", "18
 
 def check(kind: str, image: str, version: str = __version__) -> str:
     """Return the versions that a local image reports. Raises DevError if it does not start."""
-    arguments, script = ("-s", version, *MAJOR_VERSIONS[kind]), SCRIPT.read_text()
+    return run_script(image, SCRIPT.read_text(), version, *MAJOR_VERSIONS[kind])
+
+
+def outdated(image: str) -> list[str]:
+    """Return one line for each server or extension of a local image that is below its minimum safe version."""
+    report = run_script(image, "if [ -d /usr/lib/postgresql ]; then check-versions; fi")
+    return [line.removeprefix("WARNING: ") for line in report.splitlines()]
+
+
+def run_script(image: str, script: str, *arguments: str) -> str:
+    """Run a shell script in a local image, and return its output."""
+    arguments = ("-s", *arguments)
     if images.engine() == "docker":
         as_in_a_pod = ("--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL")
         docker = ("docker", "run", "--rm", "--interactive", "--pull", "never", "--network", "none", *as_in_a_pod)

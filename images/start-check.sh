@@ -44,6 +44,20 @@ for major; do
         "$bin/psql" -Xqc "BEGIN; SET client_min_messages = error; CREATE EXTENSION \"$name\" CASCADE; ROLLBACK" ||
             fail "PostgreSQL $major cannot create the extension $name"
     done
+    # These two are pinned, so they can be much older than the server.
+    "$bin/psql" -Xq -v ON_ERROR_STOP=1 > /dev/null <<'SQL' || fail "PostgreSQL $major cannot use TimescaleDB or AGE"
+SET client_min_messages = error;
+CREATE EXTENSION timescaledb;
+CREATE TABLE readings (n int PRIMARY KEY);
+SELECT create_hypertable('readings', by_range('n', 10));
+INSERT INTO readings SELECT generate_series(1, 30);
+DELETE FROM readings WHERE n > 15;
+DO 'BEGIN ASSERT (SELECT sum(n) FROM readings) = 120; END';
+CREATE EXTENSION age;
+SET search_path = ag_catalog;
+SELECT create_graph('graph');
+SELECT * FROM cypher('graph', $$ CREATE (a:node)-[:edge]->(:node) RETURN a $$) AS (a agtype);
+SQL
     trap - EXIT
     "$bin/pg_ctl" stop --silent
     echo "PostgreSQL $answer created $(echo "$extensions" | wc -l) extensions"

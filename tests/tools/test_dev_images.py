@@ -74,7 +74,7 @@ def test_the_packages_c_source_changes_the_runtime_tag(copy: images.Recipe) -> N
 
 def test_both_containerfiles_begin_with_the_same_stages() -> None:
     texts = [recipe.containerfile.read_text() for recipe in images.RECIPES.values()]
-    postgres, operator = (text[text.index("ARG BASE") : text.index("AS dependencies")] for text in texts)
+    postgres, operator = (text[text.index("\nFROM ") : text.index("AS dependencies")] for text in texts)
     assert postgres == operator
 
 

@@ -46,7 +46,7 @@ class Laptop:
         return {kind: image["name"] for kind, image in json.loads(done.stdout).items()}
 
     def calls(self, command: str) -> list[str]:
-        return [call for call in (self.home / "calls").read_text().splitlines() if call.startswith(command)]
+        return [call for call in (self.home / "calls").read_text().splitlines() if call.split()[0] == command]
 
 
 @pytest.fixture
@@ -70,6 +70,23 @@ def test_the_image_for_18_takes_its_own_packages_and_any_platform(laptop: Laptop
     parent, own, _ = laptop.calls("build")
     assert ("PACKAGES=aa --" in parent, "PACKAGES=postgresql-18-repack --" in own) == (True, True)
     assert ["TESTING_ARCHIVE=file:/snapshot " in call for call in (parent, own)] == [True, True]
+
+
+def test_pgdg_builds_18_from_the_containerfile_that_compiles_no_server(laptop: Laptop) -> None:
+    debian, pgdg = laptop.names("names", "all"), laptop.names("names", "all", MATRIARCH_PACKAGE_SOURCE="pgdg")
+    assert [kind for kind in debian if debian[kind] != pgdg[kind]] == ["postgres", "postgres-18"]
+    laptop.names("build", "postgres-18", "--package-source=pgdg", "--packages=aa postgresql-18-age=1.9.0")
+    expected = ("PACKAGE_SOURCE=pgdg", "MAJOR=18", "PACKAGES=aa postgresql-18-age=1.9.0", "postgres/Containerfile")
+    assert [all(word in call for word in expected) for call in laptop.calls("build")] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "variable", [{"MATRIARCH_PGDG_MIRROR": "https://me:hunter2@localhost/apt"}, {"MATRIARCH_PGDG_KEY": "README.md"}]
+)
+def test_a_mirror_setting_that_could_put_a_secret_into_the_image_is_refused(laptop: Laptop, variable: dict) -> None:
+    done = laptop.run("build", "--package-source=pgdg", **variable)
+    assert (done.returncode, laptop.calls("build"), "hunter2" in done.stderr) == (1, [], False)
+    assert next(iter(variable)) in done.stderr
 
 
 def test_later_builds_keep_a_refresh(laptop: Laptop) -> None:
@@ -112,6 +129,8 @@ def test_another_platform_has_its_own_tag(laptop: Laptop) -> None:
         ("--packages=-y", "-y"),
         ("--packages=curl-", "curl-"),
         ("--packages=postgresql-17-*", "postgresql-17-*"),
+        ("--package-source=PGDG", "PGDG"),
+        ("--packages=curl=", "curl="),
         ("--platform=amd64", "linux/amd64"),
     ],
 )

@@ -20,6 +20,7 @@ from matriarch.backup.postgresql.dump import large_tables
 from matriarch.common.errors import Refused
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
+from matriarch.postgres.minimum_versions import find_outdated
 from matriarch.postgres.version import IMAGE_EXTENSIONS, MAJOR_VERSIONS, MajorVersion
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.agent.test_lifecycle import test_a_stop_is_final_before_the_archiver_ends as stop_is_final
@@ -69,16 +70,14 @@ def test_the_image_runs_each_version_as_its_record_describes(image: rootfs.Rootf
 
 
 @pytest.mark.parametrize("major", MAJOR_VERSIONS, ids=str)
-@pytest.mark.parametrize(
-    ("name", "source_package", "fixed"), [("vector", "pgvector", [0, 8, 3]), ("pglogical", "pglogical", [2, 4, 8])]
-)
-def test_extensions_have_their_published_fixes(
-    image: rootfs.Rootfs, major: MajorVersion, name: str, source_package: str, fixed: list[int]
-) -> None:
-    (version,) = query(image, major, f"SELECT default_version FROM pg_available_extensions WHERE name = '{name}'")
-    if major.number == 17 and (image.path / f"usr/share/matriarch/outdated/{source_package}").exists():
-        pytest.skip(f"the mirror lacked the source of {name}, so the image has {version}")
-    assert [int(part) for part in version.split(".")] >= fixed
+def test_the_version_check_agrees_with_the_running_server(image: rootfs.Rootfs, major: MajorVersion) -> None:
+    server, *rows = query(
+        image, major, "SHOW server_version; SELECT name, default_version FROM pg_available_extensions"
+    )
+    outdated = find_outdated(server, dict(row.split("|") for row in rows))
+    report = image.run(["/usr/local/bin/check-versions"])
+    assert re.findall(rf"version {major}: (.*)", report) == list(map(str, outdated))
+    assert major.number == 17 or {each.name for each in outdated} <= {"PostgreSQL"}
 
 
 @pytest.mark.parametrize("major", MAJOR_VERSIONS, ids=str)

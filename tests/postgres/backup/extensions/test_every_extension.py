@@ -71,6 +71,24 @@ def test_logical_restore(
     copy.stop()
 
 
+@pytest.mark.parametrize("form", ["plain", "directory"])
+def test_the_pg_partman_of_earlier_images_runs_and_restores_into_the_current_one(
+    new_server: Callable[..., Postgres], store: LocalDirectory, form: str
+) -> None:
+    old, copy, sample = new_server(), new_server(), SAMPLES["pg_partman"]
+    if not old.sql("SELECT 1 FROM pg_available_extension_versions WHERE (name, version) = ('pg_partman', '5.2.4')"):
+        pytest.skip("only the images for 17 had that version")
+    old.sql(*ROLES[:5], "CREATE DATABASE app OWNER app")
+    run_script(old, "CREATE EXTENSION pg_partman VERSION '5.2.4'", sample.fill)
+    make_backup(store, old, task={"form": form})
+    do_restore(store, copy)
+    assert copy.sql(sample.read, database="app") == old.sql(sample.read, database="app")
+    for server in (old, copy):
+        # This is the call of the current background worker.
+        run_script(server, "CALL run_maintenance_proc(p_wait => 0, p_analyze => false, p_jobmon => true)", sample.write)
+        server.stop()
+
+
 def test_physical_restore(filled: Postgres, store: LocalDirectory) -> None:
     physical_backup(store, filled)
     folder = filled.folder.with_name("copy")
