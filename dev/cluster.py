@@ -124,7 +124,7 @@ class Ground:
         if self.nodes:
             nodeimages.load(self.nodes.cluster, [image.archive])
         else:
-            kind.load(self.name, image.archive)
+            kind.load(self.name, image)
         return image.name
 
     def s3(self) -> s3.S3Server:

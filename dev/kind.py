@@ -8,6 +8,8 @@ import sys
 from pathlib import Path
 
 from dev.host import PROJECT, STATE, DevError, lock, need_tools, run, say, succeeds
+from dev.images import Image, need_buildx
+from dev.kubectl import Kubectl, wait
 
 INOTIFY = Path("/proc/sys/fs/inotify")
 INOTIFY_LIMITS = {"max_user_instances": 512, "max_user_watches": 524288}
@@ -24,6 +26,8 @@ def check() -> None:
     need_tools("kind")
     if not os.environ.get("KIND_EXPERIMENTAL_PROVIDER") and not available():
         raise DevError("kind needs Docker, but `docker version` fails; start Docker, and check that you may use it")
+    if _provider() == "docker" and os.environ.get("MATRIARCH_ENGINE") != "buildah":
+        need_buildx()
 
 
 def cluster_name(name: str) -> str:
@@ -50,12 +54,24 @@ def inotify_warning(folder: Path = INOTIFY) -> str:
 
 
 def up(name: str) -> Path:
-    """Create the cluster unless it exists, and return its kubeconfig."""
+    """Create or start the cluster, and return its kubeconfig."""
     check()
     target = ("--name", cluster_name(name), "--kubeconfig", kubeconfig(name))
     with lock(STATE / f"kind-{name}.lock"):
         if _exists(name):
-            run("kind", "export", "kubeconfig", *target)
+            # A restart of Docker or of the machine can leave the nodes stopped.
+            run(_provider(), "start", *_nodes(name))
+            kubectl = Kubectl(kubeconfig(name))
+            wait(
+                f"the API server of {cluster_name(name)}",
+                lambda: (
+                    succeeds("kind", "export", "kubeconfig", *target, timeout=60)
+                    and kubectl.run("get", "--raw", "/readyz")
+                ),
+                timeout=180,
+                poll=1,
+                show=lambda: f"To start over, delete the cluster and its data with `make cluster-down NAME={name}`.",
+            )
             return kubeconfig(name)
         # Only a warning: raising the limits needs root, and those of Docker Desktop's virtual machine are not visible.
         if warning := inotify_warning():
@@ -69,9 +85,23 @@ def up(name: str) -> Path:
     return kubeconfig(name)
 
 
-def load(name: str, archive: Path) -> None:
-    """Import an image archive into every node."""
-    run("kind", "load", "image-archive", archive, "--name", cluster_name(name), timeout=900)
+def load(name: str, image: Image) -> None:
+    """Import an image into the workers that lack it. The control plane runs none of these Pods."""
+    nodes = _nodes(name)
+    workers = [node for node in nodes if node.startswith(f"{cluster_name(name)}-worker")] or nodes
+    inspect = ("crictl", "inspecti", image.name)
+    if lacking := ",".join(node for node in workers if not succeeds(_provider(), "exec", node, *inspect, timeout=60)):
+        run(
+            "kind",
+            "load",
+            "image-archive",
+            image.archive,
+            "--name",
+            cluster_name(name),
+            "--nodes",
+            lacking,
+            timeout=900,
+        )
 
 
 def down(name: str) -> None:
@@ -80,6 +110,14 @@ def down(name: str) -> None:
         STATE.mkdir(parents=True, exist_ok=True)
         run("kind", "delete", "cluster", "--name", cluster_name(name), "--kubeconfig", kubeconfig(name))
         kubeconfig(name).unlink(missing_ok=True)
+
+
+def _provider() -> str:
+    return os.environ.get("KIND_EXPERIMENTAL_PROVIDER") or "docker"
+
+
+def _nodes(name: str) -> list[str]:
+    return run("kind", "get", "nodes", "--name", cluster_name(name)).split()
 
 
 def _exists(name: str) -> bool:

@@ -11,6 +11,7 @@ import hashlib
 import io
 import json
 import os
+import shutil
 import subprocess
 import tarfile
 from collections.abc import Sequence
@@ -26,6 +27,7 @@ from dev.kubebox.node import PAUSE
 _MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 _CONFIG = "application/vnd.oci.image.config.v1+json"
 _LAYER = "application/vnd.oci.image.layer.v1.tar"
+_GZIP_AND_ZSTD = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,7 @@ class Packed:
     name: str
     config: bytes
     layers: tuple[tuple[str, str, int], ...]  # member of the archive, sha256:… of its content, size
+    is_compressed: bool  # as by Docker's containerd image store
 
     def manifest(self) -> bytes:
         """The image's manifest in OCI's form."""
@@ -45,7 +48,11 @@ class Packed:
         return json.dumps(document, separators=(",", ":")).encode()
 
     def write(self, out: IO[bytes], present: set[str]) -> None:
-        """Write an OCI archive without the layers whose digests are `present`."""
+        """Write an OCI archive without the layers whose digests are `present`. A compressed one is copied whole."""
+        if self.is_compressed:
+            with self.archive.open("rb") as whole:
+                shutil.copyfileobj(whole, out)
+            return
         manifest = self.manifest()
         descriptor = {
             "mediaType": _MANIFEST,
@@ -84,7 +91,7 @@ def _add(tar: tarfile.TarFile, name: str, content: IO[bytes], size: int, mode: i
 
 
 def unpack(archive: Path) -> list[Packed]:
-    """The images of an archive; its layers must not be compressed (neither buildah nor Docker does that here)."""
+    """Return the images of an archive."""
     found = []
     with tarfile.open(archive) as tar:
 
@@ -96,7 +103,7 @@ def unpack(archive: Path) -> list[Packed]:
         for entry in json.loads(read("manifest.json")):
             config = read(entry["Config"])
             digests = json.loads(config)["rootfs"]["diff_ids"]
-            layers = []
+            layers, is_compressed = [], False
             for member, digest in zip(entry["Layers"], digests, strict=True):
                 info = tar.getmember(member)
                 while info.issym() or info.islnk():  # the same layer twice
@@ -104,10 +111,9 @@ def unpack(archive: Path) -> list[Packed]:
                     info = tar.getmember(str(target.as_posix()).removeprefix("../"))
                 content = tar.extractfile(info)
                 assert content is not None
-                if content.read(2) == b"\x1f\x8b":
-                    raise DevError(f"{archive}: layer {member} is compressed; save the image without compression")
+                is_compressed |= content.read(4).startswith(_GZIP_AND_ZSTD)
                 layers.append((info.name, digest, info.size))
-            found += [Packed(archive, name, config, tuple(layers)) for name in entry["RepoTags"] or []]
+            found += [Packed(archive, name, config, tuple(layers), is_compressed) for name in entry["RepoTags"] or []]
     return found
 
 

@@ -28,7 +28,7 @@ SOURCES = (".ci", "bench", "crds", "dev", "helm", "images", "manifests", "operat
 DOCKER = """\
 case "$1" in
 version) echo linux/amd64 ;;
-image) exit 1 ;;
+image | exec) exit 1 ;;
 save) echo "$4" >"$3" ;;
 esac
 """

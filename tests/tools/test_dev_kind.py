@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dev import kind, programs
+from dev import kind, kubectl, programs
 from dev.host import PROJECT, DevError
+from dev.images import Image
 
 
 def test_every_node_is_pinned_to_the_kubernetes_minor_version_of_the_tests() -> None:
@@ -52,6 +53,37 @@ def test_a_stopped_docker_is_reported_before_kind_runs(path: Path) -> None:
     with pytest.raises(DevError, match="Docker"):
         kind.up("dev")
     assert not (path / "ran").exists()
+
+
+def test_a_missing_buildx_is_reported_before_kind_runs(path: Path) -> None:
+    install(path, docker='[ "$1" != buildx ]', kind=f': >"{path}/ran"')
+    with pytest.raises(DevError, match="buildx"):
+        kind.up("dev")
+    assert not (path / "ran").exists()
+
+
+NODES = "matriarch-dev-control-plane matriarch-dev-worker matriarch-dev-worker2"
+LISTS = f"case $2 in clusters) echo matriarch-dev; exit;; nodes) echo {NODES}; exit;; esac"
+
+
+def test_stopped_nodes_are_started_and_the_api_server_is_awaited(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(
+        path,
+        docker=f'[ "$1" != start ] || echo "$*" >"{path}/started"',
+        kind=f'{LISTS}; [ -e "{path}/started" ]',
+        kubectl=f'cd "{path}"; [ -e asked ] || {{ : >asked; exit 1; }}; : >ready; echo ok',
+    )
+    monkeypatch.setattr(kubectl, "kubectl_command", lambda: ["kubectl"])
+    kind.up("dev")
+    assert ((path / "started").read_text(), (path / "ready").exists()) == (f"start {NODES}\n", True)
+
+
+@pytest.mark.parametrize(("has_image", "loads"), [("*worker", ["matriarch-dev-worker2"]), ("*worker*", [])])
+def test_an_image_goes_only_to_the_workers_that_lack_it(path: Path, has_image: str, loads: list[str]) -> None:
+    (path / "loads").touch()
+    install(path, docker=f"case $2 in {has_image}) ;; *) exit 1;; esac", kind=f'{LISTS}; echo "$7" >>"{path}/loads"')
+    kind.load("dev", Image("localhost/x:1", path / "x.tar"))
+    assert (path / "loads").read_text().splitlines() == loads
 
 
 def test_a_cluster_whose_creation_was_interrupted_is_deleted(path: Path) -> None:

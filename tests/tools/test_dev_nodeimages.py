@@ -8,9 +8,6 @@ import json
 import tarfile
 from typing import TYPE_CHECKING
 
-import pytest
-
-from dev.host import DevError
 from dev.kubebox import nodeimages
 
 if TYPE_CHECKING:
@@ -74,6 +71,6 @@ def test_a_layer_that_occurs_twice_is_sent_once(tmp_path: Path) -> None:
     assert len(names) == len(set(names))
 
 
-def test_compressed_layers_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(DevError, match="is compressed"):
-        nodeimages.unpack(_archive(tmp_path / "a.tar", [b"\x1f\x8b..."]))
+def test_an_archive_with_a_compressed_layer_is_sent_whole(tmp_path: Path) -> None:
+    (image,) = nodeimages.unpack(_archive(tmp_path / "a.tar", [b"\x1f\x8b...", b"code"]))
+    assert set(_written(image, {_sha(b"code")})) == {"manifest.json", "c.json", "layer0.tar", "layer1.tar"}
