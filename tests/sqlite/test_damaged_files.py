@@ -25,6 +25,8 @@ pytestmark = pytest.mark.core
 
 PAGE = 4096
 NOTE = "CREATE TABLE note (id integer PRIMARY KEY, body text)"
+WIDEN_INDEX = """PRAGMA writable_schema = ON;
+    UPDATE sqlite_master SET sql = 'CREATE INDEX i ON note (body)' WHERE name = 'i'"""
 SCHEMAS = {
     "plain": NOTE,
     "collation of another table": f"{NOTE}; CREATE TABLE tag (name text COLLATE backwards UNIQUE)",
@@ -145,8 +147,7 @@ def test_a_file_truncated_to_nothing_does_not_displace_the_last_good_backup(proj
 
 def test_the_move_accepts_an_intact_table_with_a_stale_index(project):
     create(project.database, f"{NOTE}; CREATE INDEX i ON note (body) WHERE id > 5")
-    widen_index = "UPDATE sqlite_master SET sql = 'CREATE INDEX i ON note (body)' WHERE name = 'i'"
-    execute(project.database, f"PRAGMA writable_schema = ON; {widen_index}")
+    execute(project.database, WIDEN_INDEX)
     check_for_move(project.database)
     assert not inspect(Reader(project.database, 60), "integrity").healthy
 
@@ -155,9 +156,18 @@ def test_a_damaged_index_does_not_displace_the_last_good_backup(project):
     create(project.database, f"{NOTE}; CREATE INDEX i ON note (body)")
     good = project.backup().body.id
     project.database.write_bytes(project.database.read_bytes().replace(b"note 999", b"nose 999", 1))
+    older = project.backup().body.file
     project.backup()
-    assert project.run("expire", "--keep-count", "1").returncode != 0
+    assert project.json("expire", "--keep-count", "1")["deleted"] == [older]
     assert "LastGoodBackup" in project.run("delete-backup", good, "--yes").stderr
     execute(project.database, "REINDEX")
     project.backup()
     assert len(project.json("expire", "--keep-count", "1")["deleted"]) == 2
+
+
+def test_backups_that_all_have_a_stale_index_can_be_deleted(project):
+    create(project.database, f"{NOTE}; CREATE INDEX i ON note (body) WHERE id > 5")
+    execute(project.database, WIDEN_INDEX)
+    first, second, _ = (project.backup().body.file for _ in range(3))
+    assert project.json("delete-backup", first, "--yes")["deleted"] == [first]
+    assert project.json("expire", "--keep-count", "1")["deleted"] == [second]

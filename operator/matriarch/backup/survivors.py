@@ -2,13 +2,15 @@
 
 The catalog shows only sizes, and a SQLite backup checks only the structure of its pages. Without this, a deletion
 could leave nothing but backups with changed bytes, or of a file whose indexes disagree with their tables.
+
+Such a file may only have a stale index and all its rows, so retention continues, but keeps the last consistent backup.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from matriarch.backup.postgresql.verify import verify_backup
 from matriarch.backup.sqlite import restore
@@ -28,29 +30,48 @@ from matriarch.sql.sqlite.integrity import require_intact
 log = logging.getLogger(__name__)
 
 
+@dataclass(slots=True)
+class _Survivors:
+    unreadable: tuple[str, ...] = ()
+    inconsistent: tuple[str, ...] = ()  # An index disagrees with its table.
+    last_consistent: tuple[str, ...] = ()  # the newest intact backup, if only inconsistent ones would remain
+
+
 def checked_retention(
     store: Store, rules: Retention, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> Retention:
     """Return the rules, with the damaged backups among those that they would keep."""
     expired = expire.plan(store, catalog.read_catalog(store), keys, rules, store.now()).delete
-    return replace(rules, unrestorable=find_damaged_survivors(store, expired, keys, tracker, stop) if expired else ())
+    found = _read_survivors(store, expired, keys, tracker, stop) if expired else _Survivors()
+    return replace(rules, unrestorable=found.unreadable, pinned=(*rules.pinned, *found.last_consistent))
 
 
 def find_damaged_survivors(
     store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> tuple[str, ...]:
-    """Read the full backups that a deletion would leave, until one is intact. Return the IDs of the damaged ones."""
-    known, damaged = catalog.read_catalog(store), list[str]()
-    survivors = [b.manifest for b in inspect_backups(store, known, keys) if b.is_good and b.id not in to_delete]
-    for manifest in sorted(survivors, key=lambda m: m.body.physical is None and not m.body.tables):  # empty ones last
-        if manifest.body.parent is not None:
+    """Return the IDs of the remaining backups that are no substitute for the deleted ones."""
+    found = _read_survivors(store, to_delete, keys, tracker, stop)
+    return found.unreadable + (found.inconsistent if found.last_consistent else ())
+
+
+def _read_survivors(
+    store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+) -> _Survivors:
+    """Read full backups until one is intact: first those that remain, and those of an empty database last."""
+    known, found = catalog.read_catalog(store), _Survivors()
+    good = [backup.manifest for backup in inspect_backups(store, known, keys) if backup.is_good]
+    for manifest in sorted(good, key=lambda m: (m.body.physical is None and not m.body.tables, m.body.id in to_delete)):
+        body, is_deleted = manifest.body, manifest.body.id in to_delete
+        if body.parent is not None or (is_deleted and not found.inconsistent):
             continue
         read = verify_backup(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)
-        is_readable_file = read.whole and manifest.body.sqlite is not None
-        if read.fault is None and not (is_readable_file and _fails_integrity_check(store, manifest, keys, stop)):
-            break
-        damaged.append(manifest.body.id)
-    return tuple(damaged)
+        if read.fault is not None:
+            found.unreadable += (body.id,)
+        elif read.whole and body.sqlite is not None and _fails_integrity_check(store, manifest, keys, stop):
+            found.inconsistent += (body.id,)
+        else:
+            return replace(found, last_consistent=(body.id,) if is_deleted else ())
+    return found
 
 
 def _fails_integrity_check(store: Store, manifest: Manifest, keys: tuple[Kek, ...], stop: StopFlag) -> bool:
