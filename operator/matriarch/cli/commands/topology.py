@@ -11,6 +11,7 @@ from matriarch.cli.commands.target import NO_DATABASE, database_url
 from matriarch.cli.options import Json, Name, Namespace, wants_json
 from matriarch.cli.terminal import usage, warn
 from matriarch.cli.tree import App
+from matriarch.common.plural import counted
 
 topology_app = App("Convert a database to multi-primary or sharded.")
 
@@ -113,5 +114,5 @@ def export(
         terminal.show_json({"rows": result.rows, "warnings": result.warnings})
         return
     terminal.show(terminal.table(("TABLE", "ROWS"), ((name, f"{rows:,}") for name, rows in result.rows.items())))
-    terminal.show(f"Copied and compared {sum(result.rows.values()):,} rows.")
+    terminal.show(f"Copied and compared {counted(sum(result.rows.values()), 'row', ',')}.")
     warn(*result.warnings)

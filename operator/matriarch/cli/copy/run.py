@@ -23,6 +23,7 @@ from matriarch.cli.terminal import printable, usage
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.copies import postgresql, sqlite
@@ -64,7 +65,8 @@ def copy(options: CopyOptions) -> None:
         text = f"Would copy {result.source} to {where}. Nothing was changed."
     else:
         scrubbed = f"then scrubbed with {options.scrub}" if options.scrub else "not scrubbed"
-        text = f"Copied {result.source} to {where}: {result.tables} tables with {result.rows} rows, {scrubbed}."
+        content = f"{counted(result.tables, 'table')} with {counted(result.rows, 'row')}"
+        text = f"Copied {result.source} to {where}: {content}, {scrubbed}."
     terminal.warn(*warnings)
     if isinstance(to, Path) and not options.scrub:
         warn_unless_ignored(to)

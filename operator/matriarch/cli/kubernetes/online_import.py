@@ -13,6 +13,7 @@ from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.terminal import ProgressNotes
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.decide.online_import.holds import is_finished, side_of
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY, VERIFY, can_request
@@ -93,7 +94,7 @@ def render(resource: Object, action: str) -> str:
     lines += [f"warning: {warning}" for warning in status.get("warnings", ())]
     if action == "verify":
         result = status["verification"]
-        lines += result.get("differences") or [f"The schemas and {result['rows']:,} rows are equal."]
+        lines += result.get("differences") or [f"The schemas and {counted(result['rows'], 'row', ',')} are equal."]
     elif ready:
         lines.append(f"{ready['reason']}: {ready['message']}")
     return "\n".join(map(terminal.printable, lines))

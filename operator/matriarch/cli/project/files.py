@@ -11,6 +11,7 @@ from pathlib import Path
 
 from matriarch.cli.settings.project import PRIVATE_FOLDER, make_private_folder
 from matriarch.cli.terminal import note, printable, warn
+from matriarch.common.plural import counted
 
 _HEADER = """\
 # Matriarch's settings. Commit this file, and keep secrets in .env or the environment.
@@ -58,7 +59,7 @@ def ignore(root: Path, private: Sequence[Path]) -> None:
             end = b"\r\n" if b"\r\n" in content else b"\n"
             with path.open("ab") as file:
                 file.write((end if content else b"") + end.join([b"# Matriarch's keys and data", *missing, b""]))
-            note(f"added {len(missing)} patterns to {path.name}")
+            note(f"added {counted(len(missing), 'pattern')} to {path.name}")
 
 
 def warn_unless_ignored(path: Path) -> None:

@@ -18,6 +18,7 @@ from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
@@ -172,4 +173,6 @@ class Backups:
         if done.frozen is not None:
             self.operations.record(subject, "RetentionOnHold", done.frozen, warning=True)
         elif done.deleted:
-            self.operations.record(subject, "BackupsExpired", f"Deleted {len(done.deleted)} expired backups.")
+            self.operations.record(
+                subject, "BackupsExpired", f"Deleted {counted(len(done.deleted), 'expired backup')}."
+            )

@@ -19,6 +19,7 @@ from matriarch.cli.standalone.insights import history_path, open_source
 from matriarch.cli.terminal import note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.plural import counted
 from matriarch.insights.source import Source
 from matriarch.web.api import application
 
@@ -78,7 +79,7 @@ def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
     elif policy.lacks_key:
         note(f"warning: no backup can be taken. {NO_KEY}")
     elif policy.cron is not None:
-        note(printable(f"backing up to {store} at {policy.cron} (UTC), for {policy.retention_days} days"))
+        note(printable(f"backing up to {store} at {policy.cron} (UTC), for {counted(policy.retention_days, 'day')}"))
     note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
 
 

@@ -15,6 +15,7 @@ from matriarch.cli.terminal import Exit, note, printable, show, show_json, show_
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
 from matriarch.common.errors import MatriarchError
 from matriarch.common.jsonclass import encode
+from matriarch.common.plural import counted
 from matriarch.migrations import deploy as deployment
 from matriarch.migrations import resolve as resolving
 from matriarch.migrations.database import Database, Timeouts, open_database
@@ -141,7 +142,7 @@ class DeployDisplay:
             show_json(document | {"backup": self.backup, "rehearsal": encode(self.rehearsal), "error": failed})
         elif error is None and self.result is not None:
             count = len(self.result.applied)
-            show(f"Applied {count} migration{'' if count == 1 else 's'}." if count else "No migration is pending.")
+            show(f"Applied {counted(count, 'migration')}." if count else "No migration is pending.")
         if isinstance(error, DeployFailed) and self.backup is not None:
             note(f"To undo the whole deploy, restore {self.backup}. That also discards all writes made since.")
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, printable
+from matriarch.common.plural import counted
 from matriarch.move.check import TableResult
 from matriarch.move.findings import Finding, Findings, Notice, format_key, shorten_key
 from matriarch.move.run import MoveResult, Outcome
@@ -59,7 +60,7 @@ def show(result: MoveResult, findings: Findings, report: Path | None) -> None:
         return
     rows = [(table.plan.name, f"{table.checksum.rows:,}", _state(table, result.outcome)) for table in result.tables]
     terminal.show(terminal.table(("TABLE", "ROWS", "STATE"), rows))
-    total = f"{_rows(result):,} rows in {len(result.tables)} tables"
+    total = f"{counted(_rows(result), 'row', ',')} in {counted(len(result.tables), 'table')}"
     if result.outcome is Outcome.CHECK_PASSED:
         note(f"The check found no problem in {total}. Nothing was written.")
     elif result.outcome is Outcome.ALREADY_MOVED:

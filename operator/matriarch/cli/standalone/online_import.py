@@ -10,6 +10,7 @@ import typer
 
 from matriarch.cli import terminal
 from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, duration, size
 from matriarch.online_import.engine import Importer
 from matriarch.online_import.model import (
@@ -88,7 +89,7 @@ def show_check(report: CheckReport, *, as_json: bool = False) -> None:
         terminal.show_json(asdict(report))
         return
     versions = f"PostgreSQL {report.source_version} to {report.target_version}"
-    terminal.show(f"{versions}: {report.tables} tables, {size(report.size_bytes)}.")
+    terminal.show(f"{versions}: {counted(report.tables, 'table')}, {size(report.size_bytes)}.")
     for finding in sorted(report.findings, key=lambda f: ("obstacle", "consent", "warning").index(f.severity)):
         _show_finding(finding)
     terminal.show(f"The cut-over closes the source. {report.closing}")
@@ -103,7 +104,8 @@ def show_verification(result: Verification, *, as_json: bool = False) -> None:
     for difference in result.differences:
         terminal.show(terminal.printable(difference))
     terminal.show(
-        f"Compared {result.schema_objects:,} schema entries, and {result.rows:,} rows in {result.tables} tables. "
+        f"Compared {result.schema_objects:,} schema entries, and {counted(result.rows, 'row', ',')} in "
+        f"{counted(result.tables, 'table')}. "
         f"Differences: {len(result.differences) or 'none'}."
     )
     terminal.show("Sequences, materialized views and the tables of the pause are not compared: a switch sets them.")

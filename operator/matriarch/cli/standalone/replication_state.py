@@ -9,6 +9,7 @@ from matriarch.cli.doctor.check import Problem
 from matriarch.cli.doctor.replication import Node, ReplicationFacts
 from matriarch.cli.standalone.insights import postgresql_server
 from matriarch.common.errors import MatriarchError
+from matriarch.common.plural import counted
 from matriarch.insights.postgresql.reader import open_reader
 
 _SERVER = """
@@ -71,5 +72,5 @@ def _faults(state: Any, replicas: list[Any]) -> Iterator[tuple[str, Problem]]:
         needed = int(first) if first.isdecimal() and others and others[0].startswith("(") else 1
         connected = sum(row["sync_state"] in ("sync", "quorum") for row in replicas)
         if connected < needed:
-            message = f"synchronous_standby_names needs {needed} replicas, and {connected} are connected."
+            message = f"synchronous_standby_names needs {counted(needed, 'replica')}, with {connected} connected."
             yield "SyncDegraded", Problem("TooFewReplicas", message)

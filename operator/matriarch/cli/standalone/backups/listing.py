@@ -19,6 +19,7 @@ from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
@@ -98,7 +99,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
 
 def _folder_text(summary: FolderSummary) -> str:
     first, last = (f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S}" for time in (summary.first_write, summary.last_write))
-    content = f"{summary.backups} backup{'s' * (summary.backups != 1)}{' and WAL' if summary.last_segment else ''}"
+    content = f"{counted(summary.backups, 'backup')}{' and WAL' if summary.last_segment else ''}"
     return f"{content}, {size(summary.stored_bytes)} stored, written from {first} to {last} UTC"
 
 
@@ -201,7 +202,7 @@ def verify(options: VerifyOptions) -> None:
     elif not found:
         show(
             f"The database matches {opened.body.name}: all row counts and hashes are equal in "
-            f"{opened.body.tables} tables with {opened.body.rows} rows."
+            f"{counted(opened.body.tables, 'table')} with {counted(opened.body.rows, 'row')}."
         )
     for name, some in found.items():
         for difference in some:

@@ -15,6 +15,7 @@ from matriarch.cli.standalone.transfer import selected_databases
 from matriarch.cli.terminal import note, show, show_json, usage, warn
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import encode
+from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
@@ -116,7 +117,7 @@ def restore(url: str, options: RestoreOptions) -> None:
         return
     show(
         f"{done.backup_name} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
-        f"{done.tables} tables with {done.rows} rows match the backup."
+        f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}, as in the backup."
     )
     if done.schemas:
         show(f"Restored schemas: {terminal.printable(', '.join(done.schemas))}.")

@@ -9,6 +9,7 @@ from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.standalone.transfer import selected_databases
 from matriarch.cli.terminal import Exit, note, show, show_json, warn
+from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.jobs.spec import BackupTask
 from matriarch.sql.server import Server
@@ -46,8 +47,8 @@ def _logical(server: Server, access: StoreAccess, options: BackupOptions) -> Non
         return
     show(body.file)
     note(
-        f"{body.tables} tables, {body.rows} rows, {size(body.size)} of SQL stored as {size(body.stored_size)} "
-        f"in {store.address}"
+        f"{counted(body.tables, 'table')}, {counted(body.rows, 'row')}, {size(body.size)} of SQL stored as "
+        f"{size(body.stored_size)} in {store.address}"
     )
 
 

@@ -9,6 +9,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli import terminal
 from matriarch.cli.terminal import note, show
+from matriarch.common.plural import counted
 from matriarch.postgres.lsn import format_lsn
 
 
@@ -34,7 +35,9 @@ def print_recovery(found: Restorable) -> None:
             "read or has no commit, TO is when the store received it, which is later."
         )
     elif found.segments:
-        note(f"There is no physical backup: the archive's {found.segments} segments cannot be restored by themselves.")
+        note(
+            f"There is no physical backup: the archive's {counted(found.segments, 'segment')} cannot be restored alone."
+        )
     for first, last in found.windows:
         show(f"Any point in time from {_time(first)} to {_time(last)} can be restored.")
     for gap in found.recovery.gaps:

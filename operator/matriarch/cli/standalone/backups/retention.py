@@ -18,6 +18,7 @@ from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
@@ -87,7 +88,7 @@ def _expire(access: StoreAccess, options: ExpireOptions) -> None:
     if not options.as_json:
         for name in done.deleted:
             show(name)
-        show(f"{len(done.deleted)} backups {'would be' if dry_run else 'were'} deleted, and {done.kept} are kept.")
+        show(f"{'Would delete' if dry_run else 'Deleted'} {counted(len(done.deleted), 'backup')}, keeping {done.kept}.")
     wal = archive.expire(access, options) if None in kinds and done.frozen is None else None
     if options.as_json:
         document = {"dryRun": dry_run, "deleted": list(done.deleted), "kept": done.kept, "frozen": done.frozen}

@@ -15,6 +15,7 @@ from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import encode
+from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
@@ -48,8 +49,8 @@ def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
         return
     show(body.file)
     note(
-        f"{body.tables} tables, {body.rows} rows, {size(body.size)} stored as {size(body.stored_size)} in "
-        f"{store.address} and verified"
+        f"{counted(body.tables, 'table')}, {counted(body.rows, 'row')}, {size(body.size)} stored as "
+        f"{size(body.stored_size)} in {store.address} and verified"
     )
 
 
@@ -86,7 +87,12 @@ def restore(url: str, options: RestoreOptions) -> None:
     if options.as_json:
         show_json(encode(done))
         return
-    show(printable(f"{done.backup_name} is restored to {path}: {done.tables} tables with {done.rows} rows."))
+    show(
+        printable(
+            f"{done.backup_name} is restored to {path}: "
+            f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}."
+        )
+    )
     for kept in done.kept:
         note(printable(f"the replaced database is kept as {kept}; delete it when you no longer need it"))
 

@@ -15,6 +15,7 @@ from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
 from matriarch.cli.standalone.context import describe
 from matriarch.cli.terminal import note, show
+from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.decide.backup.failed_checks import FailedCheck
 from matriarch.repository.catalog import BrokenManifest
@@ -79,7 +80,7 @@ def _state(one: BackupVerification, found: StoreVerification) -> str:
 def _print_unchecked(found: StoreVerification) -> None:
     for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
         note(
-            f"not checked: the content of {count} backups is {why}. For each, the first object matches the "
+            f"not checked: the content of {counted(count, 'backup')} is {why}. For each, the first object matches the "
             "digest in the manifest, and the other objects have the expected sizes."
         )
     for why, count in Counter(found.wal.unopened.values()).items():
