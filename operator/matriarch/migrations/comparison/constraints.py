@@ -24,6 +24,7 @@ class Constraint:
     columns: frozenset[str]  # including those in expressions
     expression: str = ""  # of a unique index that compares more than plain values
     predicate: str = ""  # of a partial index
+    parent: str = ""  # of a foreign key
 
     @property
     def is_key(self) -> bool:

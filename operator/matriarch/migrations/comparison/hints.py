@@ -17,6 +17,7 @@ _CONVERT = rf"(?i)\b(?:cast|round|floor|ceil|trunc|date) ?\( ?({IDENTIFIER})(?= 
 _ASSIGNMENT = rf"(?i)(?:\bSET|,) ?({IDENTIFIER}) ?="
 _CASE = r"(?i)(?:\bWHEN|(?<![<>!])=)\s*(?:'([^']+)'|(-?\d+))(?:::\S+)?\s+THEN\b"
 _CLEARED = r"(?i)\bNULLIF\s*\([^,]+,\s*(?:'([^']+)'|(-?\d+))|(?:'([^']+)'|(-?\d+))\s+THEN\s+NULL\b"
+_COPY = r"(?i)(?:\b(?:INSERT|AS)\b[^;]*?\b(?:SELECT|TABLE)\b|\bSET [^;=]*=)([^;]*)"
 _UPDATE = rf"(?i)\bUPDATE (?:OR \w+ |ONLY )?({QUALIFIED})(?: AS)?( {IDENTIFIER})? SET\b([^;]*)"
 
 
@@ -47,6 +48,10 @@ class Hints:
     assignments: tuple[Assignment, ...] = ()
     cleared: frozenset[str] = frozenset()  # the values that NULLIF or a CASE replaces with NULL
     copied: frozenset[str] = frozenset()  # the names in statements that copy values
+    copies: tuple[frozenset[str], ...] = ()  # all names of each such statement, including its target
+
+    def copies_together(self, *names: str) -> bool:
+        return any(statement.issuperset(map(str.lower, names)) for statement in self.copies)
 
 
 NO_HINTS = Hints()
@@ -62,6 +67,9 @@ def read_hints(sql: str, engine: Engine) -> Hints:
             for column in re.findall(pattern, rest)
         )
 
+    def names(text: str) -> frozenset[str]:
+        return frozenset(map(str.lower, parse_name(text, engine)))
+
     converted = {  # while a rebuild copies the rows
         (parse_name(table, engine)[-1].lower(), parse_name(column, engine)[0].lower())
         for values, table in re.findall(rf"(?i)\bINSERT INTO ([^;]*?) FROM ({QUALIFIED})", code)
@@ -74,11 +82,8 @@ def read_hints(sql: str, engine: Engine) -> Hints:
         may_delete=bool(re.search(r"(?i)\b(DELETE|TRUNCATE|DROP|DETACH|EXECUTE|CALL)\b", code)),
         assignments=tuple(_read_assignments(sql, engine)),
         cleared=frozenset(map("".join, re.findall(_CLEARED, sql))),
-        copied=frozenset(
-            name.lower()
-            for source in re.findall(r"(?i)(?:\b(?:INSERT|AS)\b[^;]*?\b(?:SELECT|TABLE)\b|\bSET [^;=]*=)([^;]*)", code)
-            for name in parse_name(source, engine)
-        ),
+        copied=names(" ".join(re.findall(_COPY, code))),
+        copies=tuple(names(statement) for statement in code.split(";") if re.search(_COPY, statement)),
     )
 
 

@@ -55,6 +55,7 @@ _STATE = """
                  FROM pg_index JOIN pg_class i ON i.oid = indexrelid
                  WHERE indrelid = c.oid AND (indisunique OR indisexclusion) AND indisvalid) AS unique_indexes,
            ARRAY(SELECT (CASE contype WHEN 'f' THEN 'foreign key' ELSE 'check' END, conname::text,
+                         coalesce((SELECT relname::text FROM pg_class WHERE oid = confrelid), ''),
                          ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY(conkey)))
                  FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('f', 'c') AND conparentid = 0) AS constraints
     FROM pg_class c WHERE c.oid = $1
@@ -92,7 +93,10 @@ class PostgresValueReader:
                 (position,) = (await read_positions(session, [use.sequence])).values()
                 counter = position.value if position.is_called else position.value - 1
         names = [column.name for column in table.columns]
-        constraints = [Constraint(kind, label, frozenset(used)) for kind, label, used in state["constraints"]]
+        constraints = [
+            Constraint(kind, label, frozenset(used), parent=parent.lower())
+            for kind, label, parent, used in state["constraints"]
+        ]
         for label, keys, predicate in sorted(state["unique_indexes"]):
             constraints.append(unique_index(label, keys, predicate, names, "postgresql"))
         return TableState(

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
+from matriarch.common.plural import counted
 from matriarch.migrations.comparison.conversions import is_widening
 from matriarch.migrations.comparison.hints import NO_HINTS, Assignment, Hints
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch
 from matriarch.migrations.comparison.state import ColumnState, TableState
-from matriarch.migrations.guards.losses import Loss, count_rows
+from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.statements import parse_name
 
 
@@ -20,7 +21,8 @@ class ChangedRows:
     columns: tuple[str, ...] = ()
 
     def describe(self) -> str:
-        return f"{count_rows(self.rows)} of {self.table}" + (f" ({', '.join(self.columns)})" if self.columns else "")
+        columns = f" ({', '.join(self.columns)})" if self.columns else ""
+        return f"{counted(self.rows, 'row')} of {self.table}{columns}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +30,7 @@ class MovedValues:
     table: str
     column: str
     target: str
-    target_table: str | None = None  # if it is another
+    target_table: str | None = None  # unless they are in a plain column of the same row
 
     def describe(self) -> str:
         target = f"{self.target_table}.{self.target}" if self.target_table else self.target
@@ -66,7 +68,7 @@ class RowComparison:
         retyped = [c for c in self.columns if self._was_converted(c) and scratch.count_missing(before, after, [c])]
         stable = [column for column in self.columns if column not in retyped]
         key = [column for column in stable if column.old.in_key]
-        if len(key) < sum(column.in_key for column in self.old.columns):
+        if len(key) < len(self.old.key):
             key = []
         differing = scratch.count_missing(before, after, stable)
         lost = self._count_lost(differing, key) if differing else 0
@@ -227,7 +229,7 @@ class RowComparison:
 
     def _is_in(self, named: frozenset[tuple[str, str]], column: ColumnPair) -> bool:
         pairs = ((self.old, column.old), (self.new, column.new))
-        return any((table.label.rpartition(".")[2].lower(), each.name.lower()) in named for table, each in pairs)
+        return any((table.name, each.name.lower()) in named for table, each in pairs)
 
     def _was_converted(self, column: ColumnPair) -> bool:
         old, new = column.old, column.new

@@ -82,10 +82,11 @@ class SqliteValueReader:
                 keys = ",".join(f"lower({quote(name)})" if how == "NOCASE" else quote(name) for name, how in parts)
             label = index if sql else "_".join([table, *(name for name, _ in parts), "key"])
             yield unique_index(label, keys, "".join(predicate), names, "sqlite")
-        references = self._query('SELECT id, "from" FROM pragma_foreign_key_list(?)', table)
-        for number in dict(references):
-            children = [name for each, name in references if each == number]
-            yield Constraint("foreign key", "_".join([table, *children, "fkey"]), frozenset(children))
+        references = self._query('SELECT id, "table", "from" FROM pragma_foreign_key_list(?)', table)
+        for number, parent in dict.fromkeys(row[:2] for row in references):
+            children = [name for each, _, name in references if each == number]
+            label = "_".join([table, *children, "fkey"])
+            yield Constraint("foreign key", label, frozenset(children), parent=parent.lower())
         for (sql,) in self._query("SELECT sql FROM sqlite_schema WHERE name = ? AND sql LIKE '%check%'", table):
             for rest in re.split(r"(?i)\bCHECK ?\(", next(split_statements(sql, "sqlite")).code)[1:]:
                 used, _ = parse_expression(split_clauses(rest, ";")[0], names, "sqlite")

@@ -41,6 +41,25 @@ class TableState:
     trigger_bodies: tuple[tuple[str, str], ...] = ()  # SQLite: each name with the rest of its definition
     constraints: tuple[Constraint, ...] = ()
 
+    @property
+    def name(self) -> str:
+        """The name without its schema and in lower case, as hints and foreign keys have it."""
+        return self.label.rpartition(".")[2].lower()
+
+    @property
+    def column_names(self) -> list[str]:
+        return [column.name for column in self.columns]
+
+    @property
+    def key(self) -> list[str]:
+        return [column.name for column in self.columns if column.in_key]
+
+    @property
+    def parents(self) -> dict[str, str]:
+        """The columns that are a foreign key by themselves, with the `name` of the table that each refers to."""
+        keys = [each for each in self.constraints if each.parent]
+        return {name: key.parent for name in self.column_names for key in keys if key.columns == {name}}
+
 
 class ValueReader(Protocol):
     async def encoding(self) -> str:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from matriarch.migrations.comparison.constraints import Constraint
 from matriarch.migrations.comparison.hints import NO_HINTS, Hints
-from matriarch.migrations.comparison.relocation import follow_to_new_tables
-from matriarch.migrations.comparison.rows import Differences, RowComparison
+from matriarch.migrations.comparison.relocation import ColumnSearch, Destinations, find_merged_rows
+from matriarch.migrations.comparison.rows import Differences, MovedValues, RowComparison
 from matriarch.migrations.comparison.scratch import ColumnPair, Scratch, interruptible, open_scratch
 from matriarch.migrations.comparison.state import TableState, ValueReader
 from matriarch.migrations.database import Database, open_database
@@ -68,7 +68,9 @@ class Comparison:
         labels = {table.state.label for table in self._watched}
         newly_named = [state for state in states if state.label not in labels and not state.is_partition]
         added = [state for state in newly_named if state.id not in taken]
+        written = _written(self._states, [state for state in states if state.label not in untouched], newly_named)
         copied: set[str] = set()
+        dropped: list[tuple[_Watched, Loss]] = []
         for table in list(self._watched):
             label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
             if new is not None and label in untouched:
@@ -80,13 +82,18 @@ class Comparison:
                 added.remove(new)
                 copied.add(label)
             if new is not None:
-                others = [state for state in newly_named if state is not new]
-                await self._compare_table(reader, table, new, hints, found, added=others)
+                await self._compare_table(reader, table, new, hints, found, destinations=Destinations(states, written))
                 found.losses += _not_disproved(suspected, found, hints)
                 continue
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
                 found.losses.append(Loss("Table", label, rows=rows))
+                dropped.append((table, found.losses[-1]))
+        for table, loss in dropped:
+            if moved := await interruptible(self._scratch.connection, partial(self._follow_merged, table, hints)):
+                found.losses.remove(loss)
+                found.moved += moved
+                copied.add(loss.table)
         with_data = (
             copied | {loss.object_name for loss in found.losses} | {f"{m.table}.{m.column}" for m in found.moved}
         )
@@ -119,6 +126,18 @@ class Comparison:
                 if not missing:
                     return new
         return None
+
+    def _follow_merged(self, dropped: _Watched, hints: Hints) -> list[MovedValues]:
+        """Look for a dropped table's rows in the existing tables. Their comparison must have marked the new rows."""
+        for table in self._watched:
+            if (
+                dropped.rows
+                and table.rows
+                and hints.copies_together(dropped.state.name, table.state.name)
+                and (moved := find_merged_rows(self._scratch, dropped.state, dropped.rows, table.state, table.rows))
+            ):
+                return moved
+        return []
 
     def unrepaired(self, losses: Iterable[Loss]) -> list[Loss]:
         """Leave out the triggers, counters and constraints that a later migration has restored."""
@@ -162,7 +181,7 @@ class Comparison:
         hints: Hints,
         found: Differences,
         *,
-        added: Sequence[TableState],
+        destinations: Destinations,
     ) -> None:
         old, scratch = table.state, self._scratch
         pairs = _pair_columns(old, new, table.columns)
@@ -181,7 +200,7 @@ class Comparison:
             else:
                 comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, found)
                 names |= await interruptible(scratch.connection, comparison.run)
-                await follow_to_new_tables(comparison, reader, added)
+                await ColumnSearch(comparison, reader, destinations).run()
                 scratch.drop(table.rows)
             table.rows, table.columns = rows, set(names.values())
         found.dropped += _follow_constraints(table, new, names)
@@ -210,6 +229,19 @@ def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Itera
             continue
         kept = {pair.old for pair in _pair_columns(old, new, {column.name for column in old.columns})}
         yield from (Loss("Column", old.label, column.name) for column in old.columns if column not in kept)
+
+
+def _written(
+    before: Sequence[TableState], after: Sequence[TableState], created: Sequence[TableState]
+) -> dict[str, list[str]]:
+    """Return the labels of the tables that may have changed, each with its new columns."""
+    earlier = {state.label: state for state in before if not state.is_partition}
+    changed = {
+        new.label: [name for name in new.column_names if name not in old.column_names]
+        for new in after
+        if (old := earlier.get(new.label)) and _may_differ(old, new)
+    }
+    return changed | {state.label: state.column_names for state in created}
 
 
 def _may_differ(old: TableState, new: TableState) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.plural import counted
 
 LossKind = Literal[
     "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName", "Exchanged", "Overwritten",
@@ -18,7 +19,7 @@ class Loss:
     kind: LossKind
     table: str
     column: str | None = None  # or the name of a trigger, a partition or another part of the table
-    rows: int | None = None  # the rows that were affected; None if they were not counted
+    rows: int | None = None  # the rows that were affected; None if they were not amount
     target: str | None = field(default=None, metadata=LEFT_OUT)  # the column that got the wrong values
 
     @property
@@ -28,16 +29,16 @@ class Loss:
         return self.table if part is None else f"{self.table}.{part}"
 
     def describe(self) -> str:
-        counted = "" if self.rows is None else f" ({count_rows(self.rows)})"
+        amount = "" if self.rows is None else f" ({counted(self.rows, 'row')})"
         return {
-            "Table": f"table {self.table}{counted}",
-            "Column": f"column {self.table}.{self.column}{counted}",
-            "Rows": f"{'all rows' if self.rows is None else count_rows(self.rows)} of {self.column or self.table}",
+            "Table": f"table {self.table}{amount}",
+            "Column": f"column {self.table}.{self.column}{amount}",
+            "Rows": f"{'all rows' if self.rows is None else counted(self.rows, 'row')} of {self.column or self.table}",
             "Exchanged": f"values of {self.table}.{self.column}, which a rebuild put into column {self.target}",
             "Overwritten": f"values of {self.table}.{self.column}, which now has the same value in every row",
             "Unique": f"unique index {self.column} of {self.table}",
-            "Values": f"all values of {self.table}.{self.column}{counted}",
-            "Precision": f"values of {self.table}.{self.column} in a change of type{counted}",
+            "Values": f"all values of {self.table}.{self.column}{amount}",
+            "Precision": f"values of {self.table}.{self.column} in a change of type{amount}",
             "Default": f"the default of {self.table}.{self.column}",
             "GeneratedColumn": f"generated column {self.table}.{self.column}",
             "View": f"view {self.table}",
@@ -49,10 +50,6 @@ class Loss:
 def side_effect_warning(loss: Loss) -> str:
     """Describe a loss that does not stop a deploy, because it is often intended."""
     if loss.kind == "Rows":
-        counted = f" ({count_rows(loss.rows)})" if loss.rows else ""
-        return f"A DELETE removed all rows of {loss.table}{counted}. If it was meant to keep some, restore them."
+        amount = f" ({counted(loss.rows, 'row')})" if loss.rows else ""
+        return f"A DELETE removed all rows of {loss.table}{amount}. If it was meant to keep some, restore them."
     return f"CASCADE also dropped {loss.describe()}. Create it again if the application needs it."
-
-
-def count_rows(count: int) -> str:
-    return f"{count} row{'' if count == 1 else 's'}"

@@ -18,8 +18,9 @@ from dataclasses import dataclass, field
 
 import apsw
 
+from matriarch.common.plural import counted
 from matriarch.migrations.guards.deletes import find_deletes, untargeted_tables
-from matriarch.migrations.guards.losses import Loss, count_rows
+from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.statements import IDENTIFIER, Statement, parse_name, split_clauses
 from matriarch.migrations.steps import savepoint
 from matriarch.postgres.sql import quote
@@ -306,7 +307,7 @@ class LineageTracker:
                 losses.append(Loss("Rows", lineage.label))
                 lineage.has_rows = False
             elif copy.missing and lineage.has_rows and lineage.was_renamed:  # the usual way to remove duplicates
-                warn(f"The rebuild of {lineage.label} left out {count_rows(copy.missing)}.")
+                warn(f"The rebuild of {lineage.label} left out {counted(copy.missing, 'row')}.")
             elif copy.missing and lineage.has_rows:
                 losses.append(Loss("Rows", lineage.label, rows=copy.missing))
             lineage.rebuilds += copy is not lineage.current
