@@ -118,6 +118,23 @@ def test_a_copy_reaches_no_foreign_server(postgresql):
             listener.accept()
 
 
+def test_the_rehearsal_of_a_deploy_reads_a_foreign_table_but_does_not_write_it(postgresql, server):
+    project, options = postgresql.as_superuser(), ("--store", "store", "--rehearse")
+    ((name,),) = project.sql("SELECT current_database()")
+    project.prepare(
+        f"""{START} CREATE EXTENSION postgres_fdw;
+        CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw
+            OPTIONS (host '{server.folder}', dbname '{name}', updatable 'true');
+        CREATE USER MAPPING FOR postgres SERVER other;
+        CREATE FOREIGN TABLE remote (id int) SERVER other OPTIONS (table_name 'visit')""",
+        "CREATE TABLE fetched AS TABLE remote",
+    )
+    deploy(project, *options)
+    project.add("3", "INSERT INTO remote VALUES (2)")
+    deploy(project, *options, reason="RehearsalFailed")
+    assert project.sql("TABLE fetched") == project.sql("TABLE visit") == [(1,)]
+
+
 def test_a_physical_backup_is_checked_as_the_role_that_migrates(postgresql, server):
     postgresql.prepare(START, "DELETE FROM guest WHERE id = 1 AND current_user = 'app'")
     source = ("--url", server.url(), "--method", "physical", "--pgdata", server.folder / "data")

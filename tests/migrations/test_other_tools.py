@@ -41,7 +41,8 @@ def dropping_the_note_needs_an_allowance(app):
 
 def test_alembic_is_not_run_until_it_reads_the_copy(app):
     def add(number, code):
-        header = f"from alembic import op\nrevision, down_revision = 'r{number}', {'r1' if number > 1 else None!r}"
+        previous = f"r{number - 1}" if number > 1 else None
+        header = f"from alembic import op\nrevision, down_revision = 'r{number}', {previous!r}"
         (app.root / f"db/versions/{number}.py").write_text(f"{header}\ndef upgrade():\n    {code}\n")
 
     run("alembic", "init", "db")
@@ -63,6 +64,10 @@ def test_alembic_is_not_run_until_it_reads_the_copy(app):
     advised = 'import os; config.set_main_option("sqlalchemy.url", os.environ["DATABASE_URL"].replace("%", "%%"))'
     env.write_text(usual.replace("config = context.config", f"config = context.config\n{advised}"))
     dropping_the_note_needs_an_allowance(app)
+
+    add(3, "op.execute('ALTER TABLE guest ADD age integer')")
+    add(4, "with op.batch_alter_table('guest') as batch: batch.drop_column('age')")
+    assert ["guest.age" in line for line in check(app, "--store", "store", reason=LOSS)["not_checked"]] == [True]
 
 
 def test_django_works_with_settings_that_ignore_the_url(app):
@@ -90,7 +95,9 @@ def test_django_works_with_settings_that_ignore_the_url(app):
     check(app, *explicit, reason="CopyNotReached")
     with settings.open("a") as file:
         file.write("import dj_database_url\nDATABASES = {'default': dj_database_url.config()}\n")
-    check(app, *explicit, reason=LOSS)
+    add("third", [("shop", "second")], "m.AddField('Guest', 'age', f.IntegerField(default=0))")
+    add("fourth", [("shop", "third")], "m.RemoveField('Guest', 'age')")
+    assert ["guest.age" in line for line in check(app, *explicit, reason=LOSS)["not_checked"]] == [True]
 
 
 def test_a_prisma_8_project_is_recognised(app, monkeypatch):

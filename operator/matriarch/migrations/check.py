@@ -9,8 +9,10 @@ from pathlib import Path
 from matriarch.common.errors import Refused
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, ProgressCallback, deploy, ignore_progress
+from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.lint import Finding
+from matriarch.migrations.other_tools.interim_columns import find_histories, watch_interim_columns
 from matriarch.migrations.other_tools.local_command import Echo, LocalCommand
 from matriarch.migrations.plan import check_plan, read_plan, refuse_findings
 from matriarch.migrations.public_errors import public_error
@@ -25,6 +27,7 @@ _NO_ROWS = (
 )
 _NOTHING_NEW = "Destructive statements were not checked, because no migration is marked with --new."
 _NO_STATEMENTS = "Destructive changes were not checked, because a command shows them only on a database with rows."
+_NEWER_THAN_BACKUP = "With this command, the drop of a table or column that is newer than the backup is not detected."
 _MAY_BE_DEPLOYED = "If this is already deployed, take a new backup."
 
 
@@ -54,7 +57,7 @@ class CheckReport:
 
 async def check_source(copy: Copy, source: MigrationSource, options: CheckOptions, report: CheckReport) -> None:
     """Apply the pending files to the copy, and fill in the report. Raises Refused unless they are safe."""
-    async with open_database(copy.url) as database:
+    async with open_database(copy.url, durable=False) as database:
         if is_empty := not await database.read_tables():
             report.not_checked += [_NO_ROWS] if options.new else [_NO_ROWS, _NOTHING_NEW]
             if options.new:
@@ -96,7 +99,18 @@ async def check_command(copy: Copy, command: LocalCommand, options: CheckOptions
     async with open_database(copy.url) as database:
         if not await database.read_tables():
             report.not_checked += [_NO_ROWS, _NO_STATEMENTS]
-    _judge(_without_values(await command.rehearse(copy, options.scratch, options.echo)), options, report)
+    tool, observer, interim = command.known, None, list[Loss]()
+    if report.backup is not None:
+        if tool and tool.records_each and (histories := await find_histories(copy, tool.history_tables)):
+            observer = watch_interim_columns(copy, histories, interim)
+        else:
+            report.not_checked.append(_NEWER_THAN_BACKUP)
+    rehearsal = await command.rehearse(copy, options.scratch, options.echo, observer)
+    report.not_checked += [
+        f"The command drops or renames {each.describe()}, which is absent in the backup. It may have data by now."
+        for each in interim
+    ]
+    _judge(_without_values(rehearsal), options, report)
 
 
 async def _other_schemas(database: Database, history: str) -> list[str]:

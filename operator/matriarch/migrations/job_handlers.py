@@ -17,6 +17,7 @@ from urllib.parse import urlencode
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
+from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.jobs.migration_spec import (
     FindingResult,
@@ -71,7 +72,9 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
         check_plan(plan, task.options.allow_destructive, allow_missing=task.options.allow_missing)
     except Refused as error:
         return _result("migrate", report, str(error), error.reason)
-    return _result("migrate", report, f"{_applied_count(plan)} migrations are applied, {len(plan.pending)} pending.")
+    return _result(
+        "migrate", report, f"{counted(_applied_count(plan), 'migration')} applied, {len(plan.pending)} pending."
+    )
 
 
 async def _resolve(database: Database, source: MigrationSource, request: str, options: MigrationOptions) -> None:
@@ -124,7 +127,7 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
     untouched = count == 0 and not plan.names("Failed")
     report = _report(plan, source, timings=timings, untouched=untouched, deploy_warnings=warnings)
     if error is None:
-        return _result("migrate", report, f"Applied {count} migrations.")
+        return _result("migrate", report, f"Applied {counted(count, 'migration')}.")
     if isinstance(error, DeployFailed):
         message = f"Migration {error.failure.migration} failed. {error.failure.message}"
         if error.failure.unallowed:
@@ -168,7 +171,13 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
     log.info("restoring %s", task.backup)
     scratch = Path(task.folder)
     place = CopyOptions(
-        scratch=scratch, database=task.database, role=task.role, schema=options.schema, loopback=not source, in_pod=True
+        scratch=scratch,
+        database=task.database,
+        role=task.role,
+        schema=options.schema,
+        loopback=not source,
+        in_pod=True,
+        reads_foreign_servers=True,
     )
     async with restored_copy(
         job.store,
@@ -183,7 +192,7 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
             run_tool = partial(command_tool.run, copy.url, options)
             rehearsal = await command_tool.rehearse(copy, options.image, run_tool, scratch)
         else:
-            async with open_database(copy.url) as database:
+            async with open_database(copy.url, durable=False) as database:
                 rehearsal = await rehearse(
                     database,
                     source,
@@ -208,7 +217,7 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
     except Refused as error:
         log.warning("%s", error)
         return _result("rehearse", report, str(error), error.reason)
-    return _result("rehearse", report, f"{len(report.timings)} migrations succeeded on the copy.")
+    return _result("rehearse", report, f"{counted(len(report.timings), 'migration')} succeeded on the copy.")
 
 
 def production_url(task: MigrateTask) -> str:

@@ -61,6 +61,7 @@ class KnownTool:
     history_column: str  # one that `status` selects
     sqlite_prefix: str  # what precedes an absolute path in its URLs
     advice: str  # how to make it use DATABASE_URL
+    records_each: bool = True  # whether it writes its history after each migration, and ignores unknown tables
 
 
 KNOWN_TOOLS = (
@@ -96,6 +97,7 @@ KNOWN_TOOLS = (
         history_column="core_hash",
         sqlite_prefix="",
         advice="In prisma.config.ts, set db.connection to process.env.DATABASE_URL, and leave out --db",
+        records_each=False,
     ),
 )
 TOOL_HISTORIES = frozenset({"schema_migrations", *(table for tool in KNOWN_TOOLS for table in tool.history_tables)})

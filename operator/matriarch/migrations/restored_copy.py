@@ -1,4 +1,4 @@
-"""Restore a backup into a temporary database that has no connection to production."""
+"""Restore a backup into a temporary database for a rehearsal."""
 
 from __future__ import annotations
 
@@ -62,6 +62,18 @@ _DISABLE_OTHER_WRAPPERS = """DO $$ DECLARE wrapper name; BEGIN
         EXECUTE format('ALTER FOREIGN DATA WRAPPER %I NO HANDLER', wrapper);
     END LOOP;
 END $$"""
+# The deploy would repeat a write of its rehearsal.
+_FORBID_FOREIGN_WRITES = """DO $$ DECLARE statement text; BEGIN
+    FOR statement IN
+        SELECT format('ALTER SERVER %I OPTIONS (%s %s ''false'')', srvname,
+                      CASE WHEN kind IN (SELECT option_name FROM pg_options_to_table(srvoptions)) THEN 'SET' END, kind)
+        FROM pg_foreign_server JOIN pg_foreign_data_wrapper w ON w.oid = srvfdw JOIN pg_proc p ON p.oid = fdwhandler,
+             unnest(ARRAY['updatable', 'truncatable']) kind
+        WHERE proname = 'postgres_fdw_handler'
+    LOOP
+        EXECUTE statement;
+    END LOOP;
+END $$"""
 _MIGRATING_ROLE = """
     SELECT coalesce((SELECT rolname FROM pg_roles WHERE rolname = $1),
                     (SELECT min(tableowner) FROM pg_tables WHERE tablename = ANY($2)), pg_get_userbyid(datdba))
@@ -79,6 +91,7 @@ class CopyOptions:
     role: str = ""  # If the copy lacks it, the owner of the migration history or else of the database is used.
     schema: str | None = None
     options: str = ""
+    reads_foreign_servers: bool = False  # only before a deploy, which runs the same code with the same access
     loopback: bool = False  # also listen on 127.0.0.1, for another tool
     in_pod: bool = False  # That address is private, so the role connects on the usual port, with any password.
 
@@ -157,7 +170,8 @@ async def empty_copy(engine: Engine, options: CopyOptions) -> AsyncIterator[Copy
 @contextlib.asynccontextmanager
 async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServer]:
     async with temporary_server(options.scratch) as server:
-        server.environment |= {"PGSERVICE": NO_FOREIGN_SERVERS, "PGSYSCONFDIR": str(server.sockets)}
+        if not options.reads_foreign_servers:
+            server.environment |= {"PGSERVICE": NO_FOREIGN_SERVERS, "PGSYSCONFDIR": str(server.sockets)}
         server.overrides |= {"fsync": "off", "track_counts": "on"}
         if options.loopback:
             _listen_on_loopback(server, options)
@@ -213,7 +227,8 @@ def _choose_database(names: Sequence[str], preferred: str) -> str:
 async def _prepare(server: TemporaryServer, database: str, options: CopyOptions) -> Copy:
     password, histories = secrets.token_hex(16), [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
     async with server.server.session(database, name="matriarch rehearsal") as session:
-        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {_DISABLE_OTHER_WRAPPERS}")
+        restriction = _FORBID_FOREIGN_WRITES if options.reads_foreign_servers else _DISABLE_OTHER_WRAPPERS
+        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {restriction}")
         role = await session.fetchval(_MIGRATING_ROLE, options.role, histories)
         await session.execute(
             "SET password_encryption = 'scram-sha-256';"

@@ -56,7 +56,7 @@ class MigrationBackup:
             self.access.open(),
             self._keys,
             name,
-            copy_options(url, self.scratch, loopback=loopback),
+            replace(copy_options(url, self.scratch, loopback=loopback), reads_foreign_servers=True),
             allow_unencrypted=not self._keys,
             tracker=self.access.tracker,
             stop=self.access.stop,
@@ -65,7 +65,7 @@ class MigrationBackup:
     async def rehearse(
         self, name: str, url: str, source: MigrationSource, timeouts: Timeouts, progress: ProgressCallback
     ) -> Rehearsal:
-        async with self.restore(name, url) as copy, open_database(copy.url) as database:
+        async with self.restore(name, url) as copy, open_database(copy.url, durable=False) as database:
             return await rehearse(
                 database,
                 source,

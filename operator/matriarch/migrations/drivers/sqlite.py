@@ -78,8 +78,8 @@ _LONGEST_BUSY_TIMEOUT = 2**31 - 1  # milliseconds
 
 
 @contextlib.asynccontextmanager
-async def open_sqlite(path: Path) -> AsyncIterator[SqliteDatabase]:
-    database = SqliteDatabase(path.resolve())  # noqa: ASYNC240 - a local file
+async def open_sqlite(path: Path, *, durable: bool = True) -> AsyncIterator[SqliteDatabase]:
+    database = SqliteDatabase(path.resolve(), durable=durable)  # noqa: ASYNC240 - a local file
     try:
         yield database
     finally:
@@ -92,9 +92,9 @@ class SqliteDatabase:
     engine: Engine = "sqlite"
     schema = ""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, durable: bool = True) -> None:
         self.description = str(path)
-        self._path = path
+        self._path, self._durable = path, durable
         self._mark = path.with_name(f"{path.name}-development")
         self._timeouts = Timeouts()
         self._deadline = math.inf  # of the running statement
@@ -110,6 +110,8 @@ class SqliteDatabase:
         connection.set_busy_timeout(round(self._timeouts.lock * 1000) or _LONGEST_BUSY_TIMEOUT)
         connection.set_progress_handler(lambda: self._cancelled or time.monotonic() > self._deadline, 100_000)
         connection.pragma("foreign_keys", 1)  # as in Prisma's connections
+        if not self._durable:
+            connection.pragma("synchronous", "off")
         return connection
 
     def close(self) -> None:

@@ -59,13 +59,20 @@ class LocalCommand:
     async def deploy(self, url: str, echo: Echo) -> CommandOutcome:
         return await self._run(self.words, url, echo, is_copy=False)
 
-    async def rehearse(self, copy: Copy, scratch: Path | None, echo: Echo | None) -> Rehearsal:
+    async def rehearse(
+        self,
+        copy: Copy,
+        scratch: Path | None,
+        echo: Echo | None,
+        observer: contextlib.AbstractAsyncContextManager[None] | None = None,
+    ) -> Rehearsal:
         """The caller needs the user's consent unless the tool is `known`. Raises Refused (CopyNotReached)."""
         if found := recognise_command(self.words):
             await self._require_copy_is_reached(copy, *found)
 
         async def run() -> CommandOutcome:
-            outcome, opened = await self._run_on_copy(self.words, copy, echo)
+            async with observer or contextlib.nullcontext():
+                outcome, opened = await self._run_on_copy(self.words, copy, echo)
             if outcome.exit_code == 0 and not opened:
                 raise Refused(
                     "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated "
