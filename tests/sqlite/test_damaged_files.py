@@ -25,7 +25,7 @@ pytestmark = pytest.mark.core
 
 PAGE = 4096
 NOTE = "CREATE TABLE note (id integer PRIMARY KEY, body text)"
-WIDEN_INDEX = """PRAGMA writable_schema = ON;
+REDEFINE_INDEX = """PRAGMA writable_schema = ON;
     UPDATE sqlite_master SET sql = 'CREATE INDEX i ON note (body)' WHERE name = 'i'"""
 SCHEMAS = {
     "plain": NOTE,
@@ -147,7 +147,7 @@ def test_a_file_truncated_to_nothing_does_not_displace_the_last_good_backup(proj
 
 def test_the_move_accepts_an_intact_table_with_a_stale_index(project):
     create(project.database, f"{NOTE}; CREATE INDEX i ON note (body) WHERE id > 5")
-    execute(project.database, WIDEN_INDEX)
+    execute(project.database, REDEFINE_INDEX)
     check_for_move(project.database)
     assert not inspect(Reader(project.database, 60), "integrity").healthy
 
@@ -166,8 +166,8 @@ def test_a_damaged_index_does_not_displace_the_last_good_backup(project):
 
 
 def test_backups_that_all_have_a_stale_index_can_be_deleted(project):
-    create(project.database, f"{NOTE}; CREATE INDEX i ON note (body) WHERE id > 5")
-    execute(project.database, WIDEN_INDEX)
+    create(project.database, f"{NOTE}; CREATE INDEX i ON note (upper(body))")
+    execute(project.database, REDEFINE_INDEX)
     first, second, _ = (project.backup().body.file for _ in range(3))
     assert project.json("delete-backup", first, "--yes")["deleted"] == [first]
     assert project.json("expire", "--keep-count", "1")["deleted"] == [second]
