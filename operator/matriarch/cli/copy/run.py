@@ -65,7 +65,7 @@ def copy(options: CopyOptions) -> None:
         text = f"Would copy {result.source} to {where}. Nothing was changed."
     else:
         scrubbed = f"then scrubbed with {options.scrub}" if options.scrub else "not scrubbed"
-        content = f"{counted(result.tables, 'table')} with {counted(result.rows, 'row')}"
+        content = f"{counted(result.tables or 0, 'table')} with {counted(result.rows or 0, 'row')}"
         text = f"Copied {result.source} to {where}: {content}, {scrubbed}."
     terminal.warn(*warnings)
     if isinstance(to, Path) and not options.scrub:
