@@ -16,7 +16,7 @@ from matriarch.backup.postgresql.databases import format_names
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.online_import import guard, initial_copy, scope
+from matriarch.online_import import guard, identities, initial_copy, scope
 from matriarch.online_import.checks.exclusions import provider_event_triggers
 from matriarch.online_import.checks.report import check, check_replication
 from matriarch.online_import.cleanup import clean_up
@@ -122,10 +122,13 @@ class Importer:
                 raise Refused("The source does not follow the target, so they cannot be compared.", reason=NO_ROLLBACK)
             with contextlib.suppress(Refused):  # Without consent, they count as differences.
                 await accept_definitions(run, self._confirm_definitions)
+            await identities.require_identities(run)
             result = await verify(run)
-            if run.state.phase == Phase.FOLLOWING:  # A dump of one schema would have triggers without their function.
-                with contextlib.suppress(Refused):
-                    await guard.remove(run.source, timeout=1)
+            if run.state.phase == Phase.FOLLOWING:
+                try:
+                    await guard.remove(run.source, run.options.timeout)
+                except Refused as error:  # The comparison is still valid.
+                    self._tracker.warnings.append(f"{guard.STILL_INSTALLED} {error}")
             return result
 
     async def cutover(self) -> ImportStatus:

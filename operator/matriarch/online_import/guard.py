@@ -26,6 +26,9 @@ CLOSING = (
     "A trigger on every table rejects writes by any role, transactions become read-only by default, and the sessions "
     "that this login may signal are ended. Reading stays possible."
 )
+STILL_INSTALLED = (
+    "The source has the import's triggers until a `verify` removes them. A dump of one schema lacks their function."
+)
 
 # An apply worker fires statement triggers only for TRUNCATE. It has no query text.
 CREATE = f"""
@@ -63,6 +66,10 @@ _LONGEST_HOLD = 0.8  # seconds
 
 async def unguarded_tables(side: Side) -> list[str]:
     return [table for table, enabled, _ in await _triggers(side) if enabled is None]
+
+
+async def has_removable_triggers(side: Side) -> bool:
+    return any(owned and enabled is not None for _, enabled, owned in await _triggers(side))
 
 
 async def _triggers(side: Side) -> list[asyncpg.Record]:

@@ -6,7 +6,11 @@ a unique index if there is one, which is fast and needs no equality for the othe
 
 from __future__ import annotations
 
+import time
+
+from matriarch.common.errors import Refused
 from matriarch.online_import.catalog import KEY_WATCH, ImportedTable, names, read_tables
+from matriarch.online_import.model import Finding
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.sql import quote
@@ -54,9 +58,47 @@ async def watch_keys(publisher: Side) -> None:
         await publisher.session.execute(_WATCH)
 
 
-async def set_identities(run: ImportRun, side: Side, timeout: float) -> None:
+def unwatched_keys(publisher: Side) -> list[Finding]:
+    message = (
+        f"The {publisher.name}'s login is not a superuser. If a migration drops a primary key there during the import, "
+        "that table's updates and deletes fail."
+    )
+    fix = "Add the new key in the same transaction, or first give the table REPLICA IDENTITY FULL."
+    return [] if publisher.superuser else [Finding("warning", "UnwatchedKeys", message, fix)]
+
+
+async def set_identities(run: ImportRun, side: Side) -> None:
     """Suit the identities to the side's current part. This can be repeated."""
-    state = run.state
+    for table, identity in await _plan_identities(run, side):
+        await _alter(side, table, identity, run.options.timeout)
+
+
+async def try_identities(run: ImportRun, timeout: float) -> None:
+    """Set the identities on both sides, and record the tables that stay locked. Each gets at least one attempt."""
+    deadline, pending = time.monotonic() + timeout, []
+    for side in (run.live, run.follower):
+        for table, identity in await _plan_identities(run, side):
+            try:
+                await _alter(side, table, identity, deadline - time.monotonic())
+            except Refused:
+                pending.append(f"{table} on the {side.name}")
+    if pending != run.state.pending_identities:
+        run.state.pending_identities = pending
+        await run.save()
+
+
+async def require_identities(run: ImportRun) -> None:
+    """Wait for the tables that `try_identities` found locked. Replication may be stalled without them."""
+    if run.state.should_replicate and run.state.pending_identities:
+        for side in (run.live, run.follower):
+            await set_identities(run, side)
+        run.state.pending_identities = []
+        await run.save()
+
+
+async def _plan_identities(run: ImportRun, side: Side) -> list[tuple[ImportedTable, str]]:
+    """Return the changes to make, after storing the original identities."""
+    state, changes = run.state, []
     tables = [table for table in await read_tables(side.session) if state.replicates(table)]
     if keyless := {table.identifier: table.replica_identity for table in tables if table.needs_identity}:
         state.replica_identities = keyless | state.replica_identities
@@ -66,9 +108,10 @@ async def set_identities(run: ImportRun, side: Side, timeout: float) -> None:
             continue
         if table.unique_index and (side.name != state.live or (side.major >= 18 and table.has_generated_column)):
             if not table.has_key:
-                await _alter(side, table, f"USING INDEX {quote(table.unique_index)}", timeout)
+                changes.append((table, f"USING INDEX {quote(table.unique_index)}"))
         elif table.replica_identity != "f":
-            await _alter(side, table, "FULL", timeout)
+            changes.append((table, "FULL"))
+    return changes
 
 
 async def restore_identities(side: Side, state: State, timeout: float) -> None:

@@ -65,6 +65,7 @@ async def copy_from_start(run: ImportRun) -> None:
     source, target, state, link = run.source, run.target, run.state, ReplicationLink(run, "source")
     run.tracker.step("schema")
     state.schema_digest = state.verified_at = None
+    state.pending_identities = []
     await run.save()
     await link.drop()
     await schema.empty_target(target)
@@ -75,7 +76,7 @@ async def copy_from_start(run: ImportRun) -> None:
         await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
         await drop_subscription(target.session, link.name)
         state.paused_tables = [t.identifier for t in tables if await paused_tables.reason_to_pause(source, t)]
-        await identities.set_identities(run, source, run.options.timeout)
+        await identities.set_identities(run, source)
         await link.publish(table.identifier for table in tables if state.replicates(table))
         await identities.watch_keys(source)
     digest = description.digest(await description.describe(source, state.renamed_roles))
@@ -105,7 +106,7 @@ async def complete_copy(run: ImportRun) -> None:
     run.tracker.step("indexes")
     await schema.run_pending(run, "index")
     await schema.run_pending(run, "identity")
-    await identities.set_identities(run, run.target, run.options.timeout)
+    await identities.set_identities(run, run.target)
     if unfinished := await names(run.target.session, _UNFINISHED):
         await _synchronize(run, link, unfinished)
     run.tracker.step("constraints")

@@ -52,6 +52,7 @@ class State:
     copied: dict[str, list[list[str]]] = field(default_factory=dict)
     roles_without_password: list[str] = field(default_factory=list)
     replica_identities: dict[str, str] = field(default_factory=dict)  # pg_class.relreplident before the import
+    pending_identities: list[str] = field(default_factory=list)  # see identities.try_identities
     schema_digest: str | None = None  # of the source's schema, once the target has its tables
     equivalent: dict[str, list[str | None]] = field(default_factory=dict)  # see description.equivalents
     sync_slots: str | None = None  # a LIKE pattern for the slots with which the target finishes an interrupted copy

@@ -7,10 +7,11 @@ import time
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.online_import import guard
 from matriarch.online_import.catalog import STORES_ROWS, names
-from matriarch.online_import.identities import WITHOUT_IDENTITY
+from matriarch.online_import.identities import WITHOUT_IDENTITY, unwatched_keys
 from matriarch.online_import.model import (
     DIFFERS,
     FAILED,
+    NO_IDENTITY,
     SLOT_LOST,
     STALLED,
     Finding,
@@ -58,9 +59,9 @@ async def read_status(run: ImportRun) -> ImportStatus:
         problems.append(Finding("obstacle", "BothSidesOpen", message, "Stop its clients."))
     if state.should_replicate and slot:
         problems += await _changed_tables(run)
-        message, fix = "Updates fail, because these tables have lost their replica identity", "Run `verify` to set one."
-        problems += about(Finding("obstacle", DIFFERS, message, fix), await names(run.live.session, WITHOUT_IDENTITY))
     can_return = state.live == "source" or not problems
+    if state.should_replicate:
+        problems = await _missing_identities(run) + problems
     if state.should_replicate and slot is None:
         problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
     elif state.should_replicate and slot and not slot.active_pid:
@@ -87,7 +88,7 @@ async def read_status(run: ImportRun) -> ImportStatus:
         pause_seconds=state.pause_seconds,
         roles_without_password=tuple(state.roles_without_password),
         problems=tuple(problems),
-        warnings=tuple(dict.fromkeys((*state.warnings, *state.omissions))),
+        warnings=await _warnings(run),
     )
 
 
@@ -95,6 +96,23 @@ async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
     """Warn about what a misdirected migration may have created. The guard does not stop DDL."""
     found = _only_in(await _columns(run.follower), await _columns(run.live))
     return (f"Only the closed {run.follower.name} has {format_names(found)}.",) if found else ()
+
+
+async def _warnings(run: ImportRun) -> tuple[str, ...]:
+    warnings = [*run.state.warnings, *run.state.omissions]
+    if run.state.should_replicate:
+        warnings += map(str, unwatched_keys(run.live))
+    if run.state.phase == Phase.FOLLOWING and await guard.has_removable_triggers(run.source):
+        warnings.append(guard.STILL_INSTALLED)
+    return tuple(dict.fromkeys(warnings))
+
+
+async def _missing_identities(run: ImportRun) -> list[Finding]:
+    message = "Updates and deletes fail, because these tables have lost their replica identity"
+    lost = Finding("obstacle", NO_IDENTITY, message, "Add a primary key, or run `verify`.")
+    message = "Replication may stall, because open transactions delay a change of replica identity"
+    pending = Finding("warning", NO_IDENTITY, message, "Run `verify` when they have ended.")
+    return about(lost, await names(run.live.session, WITHOUT_IDENTITY)) + about(pending, run.state.pending_identities)
 
 
 async def _changed_tables(run: ImportRun) -> list[Finding]:

@@ -33,6 +33,7 @@ from matriarch.sql.sequences import (
 )
 
 _SHORT_LAG = 0.25  # seconds
+_IDENTITY_WAIT = 2.0  # Seconds. After a switch, the application may be waiting for the command to end.
 _LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
 
 
@@ -85,6 +86,7 @@ async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
     """Do the slow work. Return the versions of the tables and of the catalogs that were verified."""
     state, sides = run.state, (run.live, run.follower)
     run.tracker.step("prepare")
+    await identities.require_identities(run)
     if not state.offline:
         require_equal((await compare_schemas(run)).differences)
     await together(*(guard.install(side, run.options.timeout) for side in sides))
@@ -117,7 +119,7 @@ async def _prepare_for_queries(run: ImportRun) -> None:
 async def _prepare_way_back(run: ImportRun) -> None:
     run.tracker.step("reverse replication")
     back = ReplicationLink(run, "target")
-    await identities.set_identities(run, run.target, run.options.timeout)
+    await identities.set_identities(run, run.target)
     await back.publish(t.identifier for t in await read_tables(run.target.session) if run.state.replicates(t))
     await identities.watch_keys(run.target)
     await back.subscribe()
@@ -224,9 +226,7 @@ async def _open_live_side(run: ImportRun) -> None:
 async def _settle_replication(run: ImportRun) -> None:
     forward, back = ReplicationLink(run, "source"), ReplicationLink(run, "target")
     if run.state.should_replicate:
-        for side in (run.live, run.follower):
-            with contextlib.suppress(Refused):  # The application may be waiting to move. The next command tries again.
-                await identities.set_identities(run, side, timeout=2)
+        await identities.try_identities(run, _IDENTITY_WAIT)
     if run.state.phase != Phase.CUT_OVER:
         await back.drop()
         return

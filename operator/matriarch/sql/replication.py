@@ -18,7 +18,7 @@ SENDER_OPTIONS = (
 )
 """The `options` of a subscription. The publisher's session would otherwise have its role's and database's settings."""
 
-_RELEASE_SECONDS = 5.0
+_RELEASE_SECONDS = 25.0  # A sender normally exits in milliseconds, but an overloaded server can need seconds.
 _SLOT = """
     SELECT active_pid, database = current_database() AS is_local, confirmed_flush_lsn IS NOT NULL AS is_ready,
            (wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL) IS TRUE AS is_lost,
@@ -51,12 +51,13 @@ async def drop_slots(session: Connection, condition: str, *arguments: object) ->
     """Drop the selected rows of pg_replication_slots, and end their senders. Raises ObjectInUseError if one stays."""
     slots, deadline = f"FROM pg_replication_slots WHERE {condition}", time.monotonic() + _RELEASE_SECONDS
     while True:
+        is_last = time.monotonic() > deadline  # One slow attempt must not use up the whole wait.
         with suppress(asyncpg.InsufficientPrivilegeError):  # Another login's sender exits by itself.
             await session.execute(f"SELECT pg_terminate_backend(active_pid) {slots}", *arguments)
         try:
             await session.execute(f"SELECT pg_drop_replication_slot(slot_name) {slots}", *arguments)
         except (asyncpg.ObjectInUseError, asyncpg.UndefinedObjectError):  # A sender has not exited, or has dropped it.
-            if time.monotonic() > deadline:
+            if is_last:
                 raise
             await asyncio.sleep(0.05)
         else:

@@ -1,5 +1,7 @@
 """Kill the command, fail the target over, and lose a slot or a server."""
 
+import asyncio
+import os
 import signal
 
 import pytest
@@ -125,3 +127,17 @@ async def test_finish_while_the_source_is_down(pair):
     assert (await pair.importer().finish()).problems == ()
     assert await pair.source.replication_objects() == []
     assert await pair.writable() == ["target"]
+
+
+async def test_cancel_waits_for_a_slow_wal_sender(server, new_pair):
+    pair = new_pair(server(18, "cluster_name = source"), server(18))
+    await pair.importer().start()
+    (sender,) = await pair.source.column("SELECT active_pid FROM pg_replication_slots")
+    os.kill(sender, signal.SIGSTOP)
+    try:
+        cancel = asyncio.create_task(pair.importer().cancel())
+        await asyncio.wait([cancel], timeout=8)
+    finally:
+        os.kill(sender, signal.SIGCONT)
+    await cancel
+    assert await pair.source.replication_objects() == []

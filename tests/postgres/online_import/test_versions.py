@@ -2,7 +2,8 @@
 
 import pytest
 
-from matriarch.online_import.model import DIFFERS
+from matriarch.online_import.guard import STILL_INSTALLED
+from matriarch.online_import.model import DIFFERS, NO_IDENTITY, OPEN_TRANSACTIONS
 from tests.postgres.online_import.servers import CHANGES, VARIED, findings, refusal
 
 ON_JSON = """
@@ -52,11 +53,12 @@ async def test_replacing_a_unique_index_keeps_the_table_writable(server, new_pai
 @pytest.mark.parametrize("login", ["admin", "postgres"])
 async def test_dropping_a_primary_key(pair, login):
     pair.source.login, drop = login, "ALTER TABLE ledger DROP CONSTRAINT ledger_pkey"
-    await pair.importer().start()
+    warning = (await findings(pair, "warning")).get("UnwatchedKeys")
+    assert (warning in (await pair.importer().start()).warnings) == (login == "admin")
     await pair.source.execute(drop)
     await pair.target.execute(drop)
     if login == "admin":
-        assert [problem.reason for problem in (await pair.importer().status()).problems] == [DIFFERS]
+        assert [problem.reason for problem in (await pair.importer().status()).problems] == [NO_IDENTITY]
         await pair.importer().verify()
     await pair.source.execute("INSERT INTO ledger VALUES (1, 1); UPDATE ledger SET token = 2")
     await pair.importer().cutover()
@@ -66,6 +68,23 @@ async def test_dropping_a_primary_key(pair, login):
     for side in (pair.source, pair.target):
         assert await side.column("SELECT relreplident::text FROM pg_class WHERE relname = 'ledger'") == ["d"]
         assert await side.column("TABLE pg_event_trigger") == []
+
+
+async def test_a_locked_table_delays_only_its_own_replica_identity(pair):
+    await pair.source.execute("""CREATE TABLE tags (n int NOT NULL UNIQUE, body json); INSERT INTO tags VALUES (0, '1');
+                                 CREATE TABLE unused (LIKE tags INCLUDING ALL)""")
+    await pair.importer().start()
+    async with pair.source.session("postgres") as reader:
+        await reader.execute("BEGIN; TABLE tags")
+        assert (await pair.importer(timeout=5).verify()).differences == ()
+        assert STILL_INSTALLED in (await pair.importer().status()).warnings
+        (problem,) = (await pair.importer().cutover()).problems
+        assert (problem.reason, "public.tags" in problem.message) == (NO_IDENTITY, True)
+        assert await pair.source.column("SELECT relname FROM pg_class WHERE relreplident = 'i'") == ["unused"]
+        await pair.target.execute("UPDATE tags SET n = 1")
+        assert await refusal(pair.importer(timeout=0.1).verify()) == OPEN_TRANSACTIONS
+    assert (await pair.importer().verify()).differences == ()
+    assert (await pair.importer().status()).problems == ()
 
 
 async def test_an_extension_that_needs_a_search_path_only_on_the_source(server, new_pair):

@@ -18,6 +18,7 @@ from matriarch.online_import.checks.exclusions import check_exclusions
 from matriarch.online_import.checks.search_path import failing_on_source, search_path_findings
 from matriarch.online_import.checks.servers import read_replication_facts, replication_obstacles
 from matriarch.online_import.checks.trial import not_checked, try_schema
+from matriarch.online_import.identities import unwatched_keys
 from matriarch.online_import.logins import compare_logins
 from matriarch.online_import.model import NO_ROLLBACK, CheckReport, Finding, Options, Phase, about
 from matriarch.online_import.replication import OWNER_CANNOT_APPLY, link_name
@@ -186,4 +187,4 @@ async def check_replication(source: Side, target: Side, options: Options, state:
         if not facts.wal_capped and options.max_retained_bytes is None:
             message = f"If replication stops, the import's slot can fill the {facts.name}'s disk with WAL."
             found.append(Finding("warning", "UncappedWal", message, "Set max_slot_wal_keep_size there."))
-    return found
+    return found + unwatched_keys(source) + ([] if back else unwatched_keys(target))
