@@ -14,13 +14,16 @@ endif
 ifdef PACKAGES
 export MATRIARCH_PACKAGES := $(PACKAGES)
 endif
+ifdef PACKAGE_SOURCE
+export MATRIARCH_PACKAGE_SOURCE := $(PACKAGE_SOURCE)
+endif
 ifdef PLATFORM
 export MATRIARCH_PLATFORM := $(PLATFORM)
 endif
 # Only root can install the tests' Debian packages. Other users run the tests that need none.
 TEST_SETUP := $(if $(filter 0,$(shell id -u)),packages) venv
 
-.PHONY: help venv setup lock images cluster cluster-down install generate docs check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
+.PHONY: help venv setup lock images release cluster cluster-down install generate docs check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
 
 help: ## show this
 	@echo "make TARGET"
@@ -30,7 +33,8 @@ help: ## show this
 	@echo "NAME=dev names the cluster. CLUSTER=existing uses the one of KUBECONFIG, CLUSTER=kind or CLUSTER=kubebox"
 	@echo "chooses; without it: kind if Docker runs and kind is installed, otherwise kubebox (Linux, root). See dev/README.md."
 	@echo "make install POSTGRES_18=1 also builds and loads the PostgreSQL 18 image."
-	@echo 'make images and make install take REFRESH=1 (security updates), PACKAGES="a b" and PLATFORM=linux/amd64.'
+	@echo 'make images, install and release take PACKAGE_SOURCE=pgdg, REFRESH=1, PACKAGES="a b" and PLATFORM=linux/amd64.'
+	@echo "docs/cluster/install.md explains these and the other options of make release."
 
 venv:
 	@dev/setup.sh venv
@@ -62,11 +66,18 @@ else
 	@$(PYTHON_ENV) -m dev.images build all
 endif
 
+release: ## push the images and the chart to REGISTRY=host/path, and write install.yaml and the wheel into dist/
+	$(if $(REGISTRY),,$(error name a registry, as in: make release REGISTRY=registry.example.com/matriarch))
+	@dev/setup.sh venv builder skopeo
+	@$(PYTHON_ENV) -m dev.release --registry="$(REGISTRY)" --rebuild="$(REBUILD)" $(if $(DIST),--out="$(DIST)") \
+		$(if $(filter 0,$(POSTGRES_18)),--without-18) $(if $(filter-out 0,$(PLAIN_HTTP)),--plain-http) \
+		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed)
+
 cluster: setup ## a local Kubernetes of three nodes (or the one that is up)
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"
 
 install: setup ## the operator of these sources, by its chart, on that cluster: images built, brought there, helm install
-	@$(PYTHON_ENV) -m dev.install --name $(NAME) $(if $(POSTGRES_18),--postgres-18)
+	@$(PYTHON_ENV) -m dev.install --name $(NAME) $(if $(filter-out 0,$(POSTGRES_18)),--postgres-18)
 
 cluster-down: venv ## remove the cluster NAME with its data; without NAME, those of make install and make demo
 	@for name in $(if $(filter file,$(origin NAME)),dev demo,$(NAME)); do \

@@ -1,72 +1,164 @@
-"""Build the files of a release: `python -m dev.release --tag v0.5.0 --registry registry.example.com/matriarch`.
+"""Build a release and push it to a registry: `make release REGISTRY=registry.example.com/matriarch`.
 
-They are the wheel, the chart, `install.yaml` and their checksums. The chart and `install.yaml` name the images in the
-given registry. The release workflow builds those images.
+The registry gets the images and the chart. The output folder gets the wheel, the chart, `install.yaml`, the samples,
+the list of images and their checksums. The chart and `install.yaml` pin the images by digest.
+
+Nothing is pushed until every image has started. The chart is pushed last and marks the release as complete, so an
+interrupted run can be repeated.
 """
 
 from __future__ import annotations
 
 import argparse
 import hashlib
+import json
 import re
 import shutil
 import sys
 import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-import yaml
-
-from dev.host import PROJECT, DevError, run
-from dev.install import CHART
+from dev import programs, release_images
+from dev.host import PROJECT, DevError, is_linux_root, need_tools, run, say
+from dev.install import CHART, NAMESPACE, RELEASE
 from matriarch import __version__
 
 LOCAL_REGISTRY = "localhost/matriarch"
-_REGISTRY = re.compile(r"[a-z0-9][-.a-z0-9]*(:\d+)?(/[a-z0-9][-._a-z0-9]*)*")
+WHEEL = f"matriarch-{__version__}-py3-none-any.whl"
+POSTGRES_IMAGES = {"17": "postgres", "18": "postgres-18"}
+
+# Without a dot or a port, container tools would read the host as an account on Docker Hub.
+_REGISTRY = re.compile(r"(?=[^/]*[.:])[a-z0-9][-.a-z0-9]*(:\d+)?(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*")
+_REBUILD = re.compile(r"[1-9a-z][0-9a-z]{0,19}")  # valid in a tag, a label and a semantic version
 
 
-def build(tag: str, registry: str, out: Path, *, helm: str | Path = "helm", kubectl: str | Path = "kubectl") -> None:
-    """Write the files into `out`. Raises DevError if the tag is not the version of the sources."""
-    _check(tag, registry)
+@dataclass(frozen=True, slots=True)
+class Release:
+    registry: str
+    version: str
+    images: tuple[str, ...]
+    plain_http: bool
+
+    def reference(self, name: str) -> str:
+        return f"{self.registry}/{name}:{self.version}"
+
+    @property
+    def helm_options(self) -> list[str]:
+        return ["--plain-http"] if self.plain_http else []
+
+
+def plan(registry: str, *, rebuild: str = "", postgres_18: bool = True, plain_http: bool = False) -> Release:
+    """Validate the options, and return the release that they describe."""
+    registry = registry.rstrip("/")
+    if not _REGISTRY.fullmatch(registry):
+        raise DevError("set REGISTRY to a host and a path in lower case, as in REGISTRY=registry.example.com/matriarch")
+    if rebuild and not _REBUILD.fullmatch(rebuild):
+        raise DevError(f"REBUILD is {rebuild!r}; use up to 20 digits and lower-case letters, without a leading zero")
+    return Release(
+        registry,
+        version=f"{__version__}-{rebuild}" if rebuild else __version__,
+        images=tuple(name for name in release_images.RECIPES if postgres_18 or name != POSTGRES_IMAGES["18"]),
+        plain_http=plain_http or registry.startswith(("localhost:", "127.0.0.1:")),
+    )
+
+
+def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool = False) -> None:
+    """Push the release and write its files into `out`. With `pushed`, the images are already in the registry."""
+    need_tools("skopeo")
+    helm, kubectl = _program("helm", "helm"), _program("kubectl", "kubebox")
+    plain_http = release.plain_http
+    # Moving a tag would let the registry delete digests that running clusters still use.
+    if release_images.exists(release.reference(f"charts/{CHART.name}"), plain_http=plain_http) and not pushed:
+        raise DevError(
+            f"{release.registry} already has the release {release.version}; to publish new images, add a new suffix,"
+            " as in REBUILD=$(date +%Y%m%d%H%M); to write only its files again, add PUSHED=1"
+        )
     out.mkdir(parents=True, exist_ok=True)
+    if not pushed:
+        built = {name: release_images.build(name, strict=strict) for name in release.images}
+        for name, image in built.items():
+            release_images.push(image, release.reference(name), plain_http=plain_http)
+    pins = {name: release_images.pinned(release.reference(name), plain_http=plain_http) for name in release.images}
+
+    say(f"writing the files into {out}")
     uv = shutil.which("uv", path=Path(sys.executable).parent) or "uv"
     run(uv, "build", "--quiet", "--wheel", "--no-create-gitignore", "--out-dir", out, PROJECT, timeout=300)
     manifests = run(kubectl, "kustomize", PROJECT / "manifests/base", timeout=120)
-    (out / "install.yaml").write_text(manifests.replace(LOCAL_REGISTRY, registry))
+    (out / "install.yaml").write_text(pin_manifests(manifests, pins))
+    (out / "images.txt").write_text("".join(f"{pin}\n" for pin in pins.values()))
+    run("tar", "-czf", out / "samples.tar.gz", "-C", PROJECT, "manifests/samples", timeout=60)
+    chart = _package_chart(helm, release, out)
+    _write_checksums(out, ["images.txt", "install.yaml", WHEEL, chart.name, "samples.tar.gz"])
+    run(helm, "push", chart, f"oci://{release.registry}/charts", *release.helm_options, timeout=300)
+
+
+def pin_manifests(manifests: str, pins: Mapping[str, str]) -> str:
+    """Replace the local image names in the output of `manifests/base`."""
+    local = {name: f"{LOCAL_REGISTRY}/{name}:{__version__}" for name in release_images.RECIPES}
+    for old, new in ((local["operator"], pins["operator"]), (_postgres_setting(local), _postgres_setting(pins))):
+        if old not in manifests:
+            raise DevError(f"manifests/base does not name {old}; set its images to the version {__version__}")
+        manifests = manifests.replace(old, new)
+    return manifests
+
+
+def _postgres_setting(images: Mapping[str, str]) -> str:
+    """Return the operator's MATRIARCH_POSTGRES_IMAGES."""
+    by_major = {major: images[name] for major, name in POSTGRES_IMAGES.items() if name in images}
+    return json.dumps(by_major, separators=(",", ":"))
+
+
+def _package_chart(helm: str, release: Release, out: Path) -> Path:
     with tempfile.TemporaryDirectory() as folder:
         chart = shutil.copytree(CHART, Path(folder, CHART.name))
-        for path in (chart / "values.yaml", chart / "templates/_helpers.tpl"):
-            path.write_text(path.read_text().replace(LOCAL_REGISTRY, registry))
-        run(helm, "package", chart, "--destination", out, timeout=120)
-    files = sorted(path for path in out.iterdir() if path.name != "SHA256SUMS")
-    sums = (f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in files)
+        values = chart / "values.yaml"
+        for path in (values, chart / "templates/_helpers.tpl"):
+            path.write_text(path.read_text().replace(LOCAL_REGISTRY, release.registry))
+        if POSTGRES_IMAGES["18"] not in release.images:
+            values.write_text(values.read_text().replace('    "18": ""\n', ""))
+        shutil.copy(out / "images.txt", chart)  # The template `matriarch.pinned` reads it.
+        versions = ("--version", release.version, "--app-version", release.version)
+        run(helm, "package", chart, *versions, "--destination", out, timeout=120)
+    return out / f"{CHART.name}-{release.version}.tgz"
+
+
+def _write_checksums(out: Path, names: Sequence[str]) -> None:
+    sums = (f"{hashlib.sha256((out / name).read_bytes()).hexdigest()}  {name}\n" for name in names)
     (out / "SHA256SUMS").write_text("".join(sums))
 
 
-def _check(tag: str, registry: str) -> None:
-    if not _REGISTRY.fullmatch(registry):
-        raise DevError(f"{registry!r} is not a registry; use the form registry.example.com/matriarch")
-    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    base = yaml.safe_load((PROJECT / "manifests/base/kustomization.yaml").read_text())
-    versions = {
-        "the package": __version__,
-        "the chart": chart["version"],
-        "the chart's appVersion": chart["appVersion"],
-        "manifests/base": base["images"][0]["newTag"],
-    }
-    if wrong := [f"{where} has {version}" for where, version in versions.items() if f"v{version}" != tag]:
-        raise DevError(f"the tag is {tag}, but {', '.join(wrong)}")
+def _program(name: str, provider: str) -> str:
+    """Return the machine's program or the cached one. Root on Linux fetches it, as `make setup` would."""
+    if found := shutil.which(name) or shutil.which(name, path=programs.BIN):
+        return found
+    if not is_linux_root():
+        raise DevError(f"install {name}, which a release needs on the PATH")
+    programs.ensure_all([provider])
+    return str(programs.BIN / name)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tag", required=True)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--registry", required=True)
     parser.add_argument("--out", type=Path, default=PROJECT / "dist")
-    options = parser.parse_args()
+    parser.add_argument("--rebuild", default="", help="a suffix for the version of the images and the chart")
+    parser.add_argument("--without-18", action="store_true", help="leave out the image for PostgreSQL 18")
+    parser.add_argument("--plain-http", action="store_true", help="the registry has no TLS (default for localhost)")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--strict", action="store_true", help="fail if an image has an outdated package")
+    source.add_argument("--pushed", action="store_true", help="use the images that the registry has for this version")
+    args = parser.parse_args()
     try:
-        build(options.tag, options.registry, options.out)
-    except DevError as error:
-        sys.exit(f"error: {error}")
+        release = plan(args.registry, rebuild=args.rebuild, postgres_18=not args.without_18, plain_http=args.plain_http)
+        publish(release, args.out, strict=args.strict, pushed=args.pushed)
+    except (DevError, OSError) as error:
+        sys.exit(f"release: {error}")
+    chart = f"oci://{release.registry}/charts/{CHART.name} --version {release.version}"
+    print("Install it with one of:")
+    print(f"  helm install {RELEASE} {chart} -n {NAMESPACE} --create-namespace --wait", *release.helm_options)
+    print(f"  kubectl apply --server-side -f {args.out / 'install.yaml'}")
 
 
 if __name__ == "__main__":

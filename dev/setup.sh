@@ -13,6 +13,7 @@
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
 #   dev/setup.sh chromium    Debian's Chromium and a font, for the dashboard's tests (as root)
 #   dev/setup.sh npm         Debian's npm, which installs axe-core for those tests (as root)
+#   dev/setup.sh skopeo      Debian's skopeo, which pushes a release (as root)
 #   dev/setup.sh programs    Kubernetes, DNS, S3 and Helm, downloaded or compiled into the cache
 set -eu
 cd "$(dirname "$0")/.."
@@ -167,7 +168,8 @@ for step in "$@"; do
     docs | api-fuzzer) tool_venv "$step" ;;
     packages | venv | host | cluster | builder | programs | peers | pgloader) "$step" ;;
     chromium) apt_install chromium fonts-inter ;;
-    npm) apt_install npm ;;
+    skopeo) command -v skopeo >/dev/null || apt_install skopeo ;;
+    gnupg | npm) apt_install "$step" ;;
     *) say "unknown step $step"; exit 2 ;;
     esac
 done

@@ -1,5 +1,5 @@
-# Builds and publishes a release from a tag such as v0.5.0. CONTRIBUTING.md lists the settings that it needs.
-# Every week it rebuilds the latest release's images with Debian's updates, and publishes them as VERSION-YYYYMMDD.
+# Tests and publishes a release from a tag such as v0.5.0. CONTRIBUTING.md lists the settings that it needs.
+# Every week it does the same for the latest release with current packages, as VERSION-YYYYMMDD.
 name: Release
 
 on:
@@ -20,44 +20,42 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
-      ref: ${{ steps.choose.outputs.ref }}
       tag: ${{ steps.choose.outputs.tag }}
+      rebuild: ${{ steps.choose.outputs.rebuild }}
+      version: ${{ steps.choose.outputs.version }}
     steps:
-      - name: Choose the sources and the images' tag
+      - uses: actions/checkout@v6
+        with: {persist-credentials: false}
+      - name: Choose the sources and the version
         id: choose
         run: |
+          : "${REGISTRY:?set the repository variable IMAGE_REGISTRY}"
           if [ "$GITHUB_EVENT_NAME" = push ]; then
-            printf 'ref=%s\ntag=%s\n' "$GITHUB_SHA" "${GITHUB_REF_NAME#v}" >> "$GITHUB_OUTPUT"
+            tag=$GITHUB_REF_NAME
+            rebuild=""
+            grep -qxF "__version__ = \"${tag#v}\"" operator/matriarch/__init__.py ||
+              { echo "::error::$tag is not the version in operator/matriarch/__init__.py"; exit 1; }
           else
-            latest=$(gh release list --repo "$GITHUB_REPOSITORY" --json tagName,isLatest --jq '.[] | select(.isLatest).tagName')
-            if [ -n "$latest" ]; then
-              printf 'ref=%s\ntag=%s\n' "refs/tags/$latest" "${latest#v}-$(date -u +%Y%m%d)" >> "$GITHUB_OUTPUT"
-            fi
+            tag=$(gh release list --repo "$GITHUB_REPOSITORY" --json tagName,isLatest --jq '.[] | select(.isLatest).tagName')
+            rebuild=$(date -u +%Y%m%d)
           fi
+          printf 'tag=%s\nrebuild=%s\nversion=%s\n' "$tag" "$rebuild" "${tag#v}${rebuild:+-$rebuild}" >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
 
-  files:
-    if: github.event_name == 'push'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-        with: {persist-credentials: false}
-      - uses: actions/setup-python@v5
-        with: {python-version: "3.13"}
-      - run: make check
-      - name: Build the chart, the wheel and install.yaml
-        run: .venv/bin/python -m dev.release --tag "$GITHUB_REF_NAME" --registry "$REGISTRY" --out dist
-        env: {PYTHONPATH: "operator:."}
-      - uses: actions/upload-artifact@v4
-        with: {name: dist, path: dist, if-no-files-found: error}
+  test:
+    needs: version
+    if: needs.version.outputs.tag != ''
+    uses: ./.github/workflows/tests.yaml
+    with:
+      ref: refs/tags/${{ needs.version.outputs.tag }}
+      areas: '["core"]'
+      package-source: pgdg
 
   images:
-    needs: [version, files]
-    # A weekly run skips the job `files`.
-    if: ${{ !cancelled() && needs.version.outputs.tag != '' && (needs.files.result == 'success' || github.event_name == 'schedule') }}
+    needs: [version, test]
     strategy:
+      fail-fast: false
       matrix:
         image: [operator, postgres, postgres-18]
         arch: [amd64, arm64]
@@ -66,54 +64,56 @@ jobs:
     permissions:
       contents: read
       id-token: write
-    env:
-      IMAGE: ${{ matrix.image }}
-      NAME: ${{ vars.IMAGE_REGISTRY }}/${{ matrix.image }}:${{ needs.version.outputs.tag }}-${{ matrix.arch }}
-      PYTHONPATH: "operator:."
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
-          ref: ${{ needs.version.outputs.ref }}
+          ref: refs/tags/${{ needs.version.outputs.tag }}
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with: {python-version: "3.13"}
       - uses: sigstore/cosign-installer@v4.1.2
-      - name: Build the image
-        run: |
-          built=$(python -m dev.images build "$IMAGE" --refresh --env)
-          docker tag "${built#*=}" "$NAME"
-      - name: Check that the image starts
-        run: python -m dev.start_check "$IMAGE" "$NAME"
-      - name: Check that the build found the fixed pgvector and pglogical
-        run: docker run --rm --entrypoint sh "$NAME" -c '! ls /usr/share/matriarch/outdated 2> /dev/null'
-      - name: Write the SBOM
-        uses: anchore/sbom-action@v0
-        with:
-          image: docker:${{ env.NAME }}
-          format: spdx-json
-          output-file: sbom.spdx.json
-          upload-artifact: false
-          upload-release-assets: false
+      - run: make venv && sudo dev/setup.sh skopeo
       - name: Log in to the registry
         run: docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
         env:
           USERNAME: ${{ secrets.REGISTRY_USERNAME }}
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
-      - name: Push the image and attach its signed SBOM
+      - name: Build, check and push the image
+        id: push
         run: |
-          docker push "$NAME"
-          digest=$(docker buildx imagetools inspect "$NAME" --format '{{json .Manifest}}' | jq -er .digest)
-          cosign attest --yes --type spdxjson --predicate sbom.spdx.json "$REGISTRY/$IMAGE@$digest"
+          pinned=$(.venv/bin/python -m dev.release_images "$IMAGE" "$REGISTRY/$IMAGE:$TAG")
+          echo "image=$REGISTRY/$IMAGE@${pinned##*@}" >>"$GITHUB_OUTPUT"
+        env:
+          IMAGE: ${{ matrix.image }}
+          TAG: ${{ needs.version.outputs.version }}-${{ matrix.arch }}
+          MATRIARCH_PACKAGE_SOURCE: pgdg
+          MATRIARCH_REFRESH: "1"
+          PYTHONPATH: "operator:."
+      - name: Write the SBOM
+        uses: anchore/sbom-action@v0
+        with:
+          image: registry:${{ steps.push.outputs.image }}
+          format: spdx-json
+          output-file: sbom.spdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - name: Attach the signed SBOM
+        run: cosign attest --yes --type spdxjson --predicate sbom.spdx.json "$IMAGE"
+        env:
+          IMAGE: ${{ steps.push.outputs.image }}
 
   sign:
-    needs: [version, images]
-    if: ${{ !cancelled() && needs.images.result == 'success' }}
+    needs: [version, test, images]
+    # An image that failed to build must not hold back the security updates of the others.
+    if: ${{ !cancelled() && needs.test.result == 'success' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        image: [operator, postgres, postgres-18]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       id-token: write
-    env:
-      TAG: ${{ needs.version.outputs.tag }}
     steps:
       - uses: sigstore/cosign-installer@v4.1.2
       - name: Log in to the registry
@@ -123,30 +123,47 @@ jobs:
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
       - name: Join the architectures under one tag, and sign it
         run: |
-          for image in operator postgres postgres-18; do
-            name="$REGISTRY/$image:$TAG"
-            docker buildx imagetools create --tag "$name" "$name-amd64" "$name-arm64"
-            digest=$(docker buildx imagetools inspect "$name" --format '{{json .Manifest}}' | jq -er .digest)
-            cosign sign --yes --recursive "$REGISTRY/$image@$digest"
-          done
+          name="$REGISTRY/$IMAGE:$VERSION"
+          docker buildx imagetools create --tag "$name" "$name-amd64" "$name-arm64"
+          digest=$(docker buildx imagetools inspect "$name" --format '{{json .Manifest}}' | jq -er .digest)
+          cosign sign --yes --recursive "$REGISTRY/$IMAGE@$digest"
+        env:
+          IMAGE: ${{ matrix.image }}
+          VERSION: ${{ needs.version.outputs.version }}
 
   publish:
-    needs: [files, sign]
+    needs: [version, images, sign]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
+    env:
+      TAG: ${{ needs.version.outputs.tag }}
+      REBUILD: ${{ needs.version.outputs.rebuild }}
     steps:
-      - uses: actions/download-artifact@v4
-        with: {name: dist, path: dist}
-      - name: Push the chart
-        run: |
-          helm registry login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
-          helm push dist/matriarch-*.tgz "oci://$REGISTRY/charts"
+      - uses: actions/checkout@v6
+        with:
+          ref: refs/tags/${{ needs.version.outputs.tag }}
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.13"}
+      - uses: azure/setup-helm@v5
+        with: {version: v3.19.0}
+      - run: sudo dev/setup.sh skopeo
+      - name: Log in to the registry
+        run: docker login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<<"$PASSWORD"
         env:
           USERNAME: ${{ secrets.REGISTRY_USERNAME }}
           PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
-      - name: Create the release
-        run: gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes
+      - run: make release "REGISTRY=$REGISTRY" "REBUILD=$REBUILD" PUSHED=1
+      - name: Publish the files
+        run: |
+          if [ -z "$REBUILD" ]; then
+            gh release create "$TAG" dist/* --verify-tag --generate-notes
+          else
+            mv dist/install.yaml "install-$REBUILD.yaml"
+            gh release upload "$TAG" "install-$REBUILD.yaml"
+          fi
         env:
           GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

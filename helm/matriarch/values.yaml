@@ -3,7 +3,7 @@ replicas: 2
 
 image:
   repository: localhost/matriarch/operator
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. A released chart also pins its default images by digest.
   tag: ""
   # For example sha256:0123…. A digest takes precedence over the tag.
   digest: ""

@@ -1,52 +1,166 @@
-"""The files of a release install, and the workflow that publishes them is valid."""
+"""A release in a real registry, with tiny stand-ins for the images. `tests/e2e/release` uses the real ones."""
 
 from __future__ import annotations
 
+import json
 import re
+import urllib.request
 
 import pytest
 
-from dev import conda, programs, release
+from dev import conda, images, programs, release, release_images, start_check
 from dev.host import PROJECT, DevError, run
 from dev.install import Helm
+from dev.kubebox import nodeimages
 from dev.kubectl import Kubectl
+from dev.ports import free_port
 from matriarch import __version__
+from tests.install.local_registry import local_registry
 from tests.install.workflow_tools import ACTIONLINT
 
-REGISTRY = "registry.example.com/team"
+MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
+INDEX = "application/vnd.docker.distribution.manifest.list.v2+json"
 
 
 @pytest.fixture(scope="module")
-def dist(tmp_path_factory):
+def host(tmp_path_factory):
+    """The registry's address. Each build gives a new image, and that for 18 has an outdated package."""
+
+    def build(recipe):
+        program = tmp_path_factory.mktemp("image") / recipe.name
+        program.write_text(str(program))
+        name = f"localhost/matriarch/{recipe.name}:test"
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(nodeimages, "CACHE", program.parent)
+            return images.Image(name, nodeimages.binary_archive(program, name, recipe.name))
+
+    programs.ensure_all(["kubebox", "helm"])
+    with local_registry(tmp_path_factory.mktemp("registry")) as port, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(images, "build", build)
+        patch.setattr(start_check, "check", lambda kind, image: "")
+        patch.setattr(start_check, "outdated", lambda image: ["pgvector"] if "postgres-18" in image else [])
+        yield f"localhost:{port}"
+
+
+@pytest.fixture(scope="module")
+def dist(host, tmp_path_factory):
     folder = tmp_path_factory.mktemp("dist")
-    programs.ensure_all(["kubebox"])
-    release.build(f"v{__version__}", REGISTRY, folder, helm=programs.ensure("helm"), kubectl=programs.BIN / "kubectl")
+    release.publish(release.plan(f"{host}/team"), folder)
     return folder
 
 
-def images(manifests):
-    return set(re.findall(r"[-.\w/]+/(?:operator|postgres|postgres-18):[.\w]+", manifests))
+@pytest.fixture(scope="module")
+def rebuilt(host, dist, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("rebuilt")
+    release.publish(release.plan(f"{host}/team", rebuild="2"), folder)
+    return folder
 
 
-def test_install_yaml_and_the_chart_name_the_released_images(dist, each_version):
-    expected = {f"{REGISTRY}/{name}:{__version__}" for name in ("operator", "postgres", "postgres-18")}
+def manifest_headers(host, name, tag, index=None):
+    """Read a manifest or write an index, without the code under test."""
+    request = urllib.request.Request(
+        f"http://{host}/v2/team/{name}/manifests/{tag}",
+        data=json.dumps(index).encode() if index else None,
+        headers={"Accept": f"{MANIFEST}, {INDEX}", "Content-Type": INDEX},
+        method="PUT" if index else "HEAD",
+    )
+    with urllib.request.urlopen(request, timeout=30) as response:
+        return response.headers
+
+
+def in_registry(host, tag=__version__, names=("operator", "postgres", "postgres-18")):
+    return {f"{host}/team/{name}:{tag}@{manifest_headers(host, name, tag)['Docker-Content-Digest']}" for name in names}
+
+
+def named_in(manifests):
+    return set(re.findall(r"[-.:\w/]+/(?:operator|postgres|postgres-18)[:@][-.:@\w]+", manifests))
+
+
+def chart(host, version=__version__):
+    return f"oci://{host}/team/charts/matriarch", "--version", version, "--plain-http"
+
+
+def in_chart(*arguments):
+    return named_in(run(programs.ensure("helm"), "template", *arguments, timeout=60))
+
+
+def test_install_yaml_pins_the_images(host, dist, each_version):
     kubectl = Kubectl(each_version.kubeconfig)
-    kubectl.run("apply", "--server-side", "-f", dist / "install.yaml")
-    assert images(kubectl.run("get", "deployments", "-n", "matriarch-system", "-o", "yaml")) == expected
-    assert images(Helm(each_version.kubeconfig).run("template", dist / f"matriarch-{__version__}.tgz")) == expected
+    kubectl.run("apply", "-f", dist / "install.yaml")  # Without --server-side, each CRD must fit into an annotation.
+    assert named_in(kubectl.run("get", "deployments", "-n", "matriarch-system", "-o", "json")) == in_registry(host)
+
+
+def test_an_upgrade_with_reused_values_takes_the_new_images(host, rebuilt, each_version):
+    helm, version = Helm(each_version.kubeconfig), f"{__version__}-2"
+    values = "watchNamespace=default,crds.enabled=false,rbac.aggregateClusterRoles=false"
+    helm.run("install", "team", *chart(host), "--set", values)
+    assert named_in(helm.run("get", "manifest", "team")) == in_registry(host)
+    helm.run("upgrade", "team", *chart(host, version), "--reuse-values")
+    assert named_in(helm.run("get", "manifest", "team")) == in_registry(host, version)
+
+
+def test_own_images_do_not_get_the_digests_of_the_release(host, dist):
+    postgres = f"registry.example.com/postgres:{__version__}"
+    found = in_chart(*chart(host), "--set", f"image.tag=own,postgres.images.17={postgres}")
+    assert found == {f"{host}/team/operator:own", postgres, *in_registry(host, names=["postgres-18"])}
+
+
+def test_pushed_indexes_are_pinned_and_18_can_be_left_out(host, dist, tmp_path):
+    planned = release.plan(f"{host}/team", rebuild="multi", postgres_18=False)
+    with pytest.raises(DevError, match="manifest unknown"):
+        release.publish(planned, tmp_path, pushed=True)
+    for name in planned.images:
+        image = manifest_headers(host, name, __version__)
+        entry = {"mediaType": MANIFEST, "digest": image["Docker-Content-Digest"], "size": int(image["Content-Length"])}
+        entries = [entry | {"platform": {"os": "linux", "architecture": arch}} for arch in ("amd64", "arm64")]
+        manifest_headers(host, name, planned.version, {"schemaVersion": 2, "mediaType": INDEX, "manifests": entries})
+    expected = in_registry(host, planned.version, ["operator", "postgres"])
+
+    release.publish(planned, tmp_path, pushed=True)
+
+    assert named_in((tmp_path / "install.yaml").read_text()) == expected
+    assert in_chart(*chart(host, planned.version)) == expected
+
+
+def test_a_release_is_not_overwritten(host, dist, tmp_path):
+    with pytest.raises(DevError, match="REBUILD"):
+        release.publish(release.plan(f"{host}/team"), tmp_path)
+    assert in_registry(host) == set((dist / "images.txt").read_text().split())
+
+
+def test_a_strict_release_pushes_nothing_if_one_image_is_outdated(host, tmp_path):
+    planned = release.plan(f"{host}/strict")
+    with pytest.raises(DevError, match="pgvector"):
+        release.publish(planned, tmp_path, strict=True)
+    assert not any(release_images.exists(planned.reference(name), plain_http=True) for name in planned.images)
+
+
+def test_an_unreachable_registry_is_reported_before_the_build(host, tmp_path, monkeypatch):
+    monkeypatch.delattr(images, "build")
+    with pytest.raises(DevError, match="REGISTRY"):
+        release.publish(release.plan(f"127.0.0.1:{free_port('127.0.0.1')}"), tmp_path)
 
 
 def test_every_file_has_a_checksum(dist):
     checked = run("sha256sum", "--check", "SHA256SUMS", cwd=dist, timeout=30)
-    names = ["install.yaml", f"matriarch-{__version__}-py3-none-any.whl", f"matriarch-{__version__}.tgz"]
-    assert checked.splitlines() == [f"{name}: OK" for name in names]
+    assert set(checked.splitlines()) == {f"{path.name}: OK" for path in dist.iterdir() if path.name != "SHA256SUMS"}
 
 
-@pytest.mark.parametrize(("tag", "registry"), [("v0.0.1", REGISTRY), (f"v{__version__}", "")])
-def test_a_wrong_tag_or_a_missing_registry_builds_nothing(tag, registry, tmp_path):
-    with pytest.raises(DevError):
-        release.build(tag, registry, tmp_path)
-    assert not list(tmp_path.iterdir())
+@pytest.mark.parametrize("registry", ["", "team", "team/a.b", "https://example.com", "example.com/A", "a.test/b:1"])
+def test_an_invalid_registry_is_refused(registry):
+    with pytest.raises(DevError, match="REGISTRY"):
+        release.plan(registry)
+
+
+@pytest.mark.parametrize("rebuild", ["01", "a+b", "a b"])
+def test_an_invalid_suffix_is_refused(rebuild):
+    with pytest.raises(DevError, match="REBUILD"):
+        release.plan("example.com", rebuild=rebuild)
+
+
+def test_only_a_local_registry_defaults_to_plain_http():
+    assert release.plan("localhost:5000/").plain_http
+    assert not release.plan("localhost.example.com:5000").plain_http
 
 
 def test_the_workflows_pass_actionlint(tmp_path):

@@ -54,11 +54,24 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 
+{{/*
+Takes the root context and an image's name, and adds the digest if the image belongs to this release. `make release`
+writes images.txt. Digests in values.yaml would override a user's own tag, and outlive an upgrade with --reuse-values.
+*/}}
+{{- define "matriarch.pinned" -}}
+{{- $image := last . }}
+{{- range (first .).Files.Get "images.txt" | splitList "\n" }}
+{{- if hasPrefix (printf "%s@" $image) . }}{{ $image = . }}{{ end }}
+{{- end }}
+{{- $image }}
+{{- end }}
+
 {{- define "matriarch.image" -}}
 {{- if .Values.image.digest }}
 {{- printf "%s@%s" .Values.image.repository .Values.image.digest }}
 {{- else }}
-{{- printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) }}
+{{- $image := printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) }}
+{{- include "matriarch.pinned" (list . $image) }}
 {{- end }}
 {{- end }}
 
@@ -68,7 +81,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- range $version, $image := .Values.postgres.images }}
 {{- $suffix := ternary "" (printf "-%s" $version) (eq $version "17") }}
 {{- $fallback := printf "localhost/matriarch/postgres%s:%s" $suffix $.Chart.AppVersion }}
-{{- $_ := set $images $version (default $fallback $image) }}
+{{- $_ := set $images $version (include "matriarch.pinned" (list $ (default $fallback $image))) }}
 {{- end }}
 {{- toJson $images }}
 {{- end }}

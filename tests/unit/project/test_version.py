@@ -14,7 +14,8 @@ from dev.host import PROJECT
 from matriarch import __version__
 
 VERSION_MENTION = re.compile(
-    r"(?:matriarch/(?:operator|postgres[\w-]*):|newTag: |app\.kubernetes\.io/version: )\"?(\d+\.\d+\.\d+)"
+    r"(?:matriarch/(?:operator|postgres[\w-]*):|charts/matriarch --version |dist/matriarch-"
+    r"|newTag: |app\.kubernetes\.io/version: )\"?(\d+\.\d+\.\d+)"
 )
 
 

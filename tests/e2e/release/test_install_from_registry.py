@@ -1,0 +1,79 @@
+"""Outside the checkout, one command installs a release on nodes without images, and the quickstart passes."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from dev import programs, registry
+from dev.cluster import Nodes
+from dev.host import PROJECT, run
+from dev.install import NAMESPACE
+from dev.kubebox.processes import Processes
+from dev.kubectl import Kubectl
+from tests.install.local_registry import local_registry
+
+
+@pytest.fixture
+def release(nodes: Nodes, tmp_path: Path) -> Iterator[str]:
+    """Publish a release, with its files in `tmp_path`/dist, and yield its registry."""
+    with local_registry(tmp_path / "registry") as port:
+        name = f"localhost:{port}/matriarch"
+        command = (sys.executable, "-m", "dev.release", "--registry", name, "--out", tmp_path / "dist", "--without-18")
+        run(*command, cwd=PROJECT, env=os.environ | {"PYTHONPATH": "operator:.", "MATRIARCH_GZIP_LEVEL": "0"})
+        registry.connect(nodes.cluster, tmp_path / "registry", port)
+        registry.remove_preloaded_images(nodes.cluster)
+        yield name
+
+
+@pytest.fixture
+def shell(kubectl: Kubectl, tmp_path: Path) -> Callable[[str], str]:
+    """Run a script in `tmp_path`, which has nothing of the checkout but the steps of the quickstart."""
+    shutil.copytree(PROJECT / ".ci", tmp_path / ".ci")
+    kubeconfig = shutil.copy(kubectl.kubeconfig, tmp_path / "kubeconfig")
+    env = {"PATH": f"{programs.BIN}:{os.environ['PATH']}", "HOME": str(tmp_path), "KUBECONFIG": str(kubeconfig)}
+    return lambda script: run("sh", "-ec", script, cwd=tmp_path, env=env, timeout=900)
+
+
+def manual_command(section: str, release: str) -> str:
+    page = (PROJECT / "docs/cluster/install.md").read_text()
+    (script,) = re.findall(rf"(?s)## {section}\n\n```sh\n(.*?)\n```", page)
+    return script.replace("registry.example.com/matriarch", release)
+
+
+@pytest.mark.timeout(1800)
+def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
+    release: str, shell: Callable[[str], str], kubectl: Kubectl, nodes: Nodes
+) -> None:
+    pins = set(shell("tar -xzf dist/samples.tar.gz; cat dist/images.txt").split())
+
+    def quickstart(namespace: str) -> None:
+        shell(f"kubectl create namespace {namespace}; kubectl config set-context --current --namespace {namespace}")
+        shell(".ci/quickstart")
+        assert {container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]} == pins
+
+    shell(manual_command("Helm", release) + " --plain-http")
+    quickstart("helm")
+
+    (postgres,) = (pin.partition("@")[0] for pin in pins if "/postgres:" in pin)
+    manifest = json.loads(run("skopeo", "inspect", "--raw", "--tls-verify=false", f"docker://{postgres}"))
+    log = Processes(nodes.cluster.folder).log(registry.NAME).read_text()
+    downloads = set(re.findall(r'(?m)^(\S+) .*"GET \S+/blobs/(sha256:\w+).*?" 200 ', log))
+    used = {pod["status"]["hostIP"] for pod in kubectl.list("pod", "helm") if pod["status"]["phase"] == "Running"}
+    assert len(used) > 1
+    assert {(address, layer["digest"]) for address in used for layer in manifest["layers"]} <= downloads
+
+    shell(f"kubectl delete namespace helm; helm uninstall matriarch -n {NAMESPACE}")
+    shell("kubectl config set-context --current --namespace default")
+    shell("kubectl delete --ignore-not-found -f dist/install.yaml")
+    assert kubectl.list("crd") == []
+
+    shell(manual_command("kubectl", release))
+    quickstart("kubectl")

@@ -1,0 +1,27 @@
+"""A temporary registry, and the tool that pushes to it."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from dev import registry
+from dev.host import PROJECT, need_linux_root, run
+from dev.ports import free_port
+
+
+@contextlib.contextmanager
+def local_registry(folder: Path) -> Iterator[int]:
+    """Yield the port of a registry on localhost. Its folder is deleted afterwards, because images are large."""
+    if not shutil.which("skopeo"):
+        need_linux_root("installing skopeo")
+        run(PROJECT / "dev/setup.sh", "skopeo")
+    port = free_port("127.0.0.1")
+    try:
+        registry.start(folder, port)
+        yield port
+    finally:
+        registry.stop(folder)
+        shutil.rmtree(folder, ignore_errors=True)
