@@ -31,7 +31,7 @@ COMMANDS = get_group(app)
 
 CODE_BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 HERE_DOCUMENT = re.compile(r"<<'?YAML'?\n(.*?)^ *YAML$", re.MULTILINE | re.DOTALL)
-INVOCATION = re.compile(r"(?:^|[$|&;] |[$<]\() *(?:\w+=\S+ +|kubectl )*matriarch +(?=(.*))", re.MULTILINE)
+INVOCATION = re.compile(r"(?:^|run: |[$|&;] |[$<]\() *(?:\w+=\S+ +|kubectl )*matriarch +(?=(.*))", re.MULTILINE)
 
 
 def arguments(line: str) -> list[str]:
@@ -62,7 +62,7 @@ def check_manifest(manifest: dict[str, Any]) -> None:
 def invocations(text: str) -> Iterator[tuple[str, bool]]:
     """Yield the arguments of each command, and whether it is in a code block."""
     for language, code in CODE_BLOCK.findall(text):
-        if language in {"sh", "bash", "console"}:
+        if language in {"sh", "bash", "console", "yaml"}:
             yield from ((line, True) for line in INVOCATION.findall(code.replace("\\\n", " ")))
     for span in re.findall(r"`([^`]+)`", CODE_BLOCK.sub("", text)):
         yield from ((line, False) for line in INVOCATION.findall(span.replace("\n", " ")))
@@ -95,6 +95,7 @@ BACKUP = "```yaml\napiVersion: matriarch.dev/v1alpha1\nkind: Backup\nmetadata: {
         ("```sh\nA=b matriarch backup orders \\\n  --nonsense\n```", "--nonsense"),
         ("  ```console\n  $ matriarch status orders surplus | less\n  ```", "surplus"),
         ("```sh\ndiff <(matriarch list) <(matriarch list --nonsense)\n```", "nonsense"),
+        ("```yaml\n- run: matriarch list --nonsense\n```", "nonsense"),
         ("```sh\nmatriarch list\n", "unclosed"),
         (BACKUP % "cluster: a, nonsense: 1", "nonsense"),
         (BACKUP % "cluster: a, method: nonsense", "method"),
