@@ -4,7 +4,10 @@ The client library attempts each request once. Retries happen here, so that this
 last and SIGTERM ends the wait. Every request that carries data has an MD5, in both directions.
 
 A conditional write tags its blob with a random token. If the key exists, the token shows whether an earlier attempt
-created the blob and lost its response. Reads are ranges that require the ETag of the first one.
+created the blob and lost its response.
+
+Azure computes an MD5 only for a small range, so a read cannot be one stream. It requests several ranges at once, which
+require the ETag of the first one.
 """
 
 from __future__ import annotations
@@ -21,18 +24,20 @@ from typing import Any, TypeVar
 from azure.core import MatchConditions
 from azure.storage.blob import BlobBlock, BlobClient, BlobProperties, ContainerClient
 
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import AzureStore
-from matriarch.repository.stores.azure_client import RANGE, make_client, require_azure_response
+from matriarch.repository.stores.azure_client import MAX_RANGE, download_range, make_client, require_azure_response
 from matriarch.repository.stores.azure_errors import RequestFailed, attempt, explain
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large, unavailable
+from matriarch.repository.stores.read_ahead import read_ahead
 from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 
 T = TypeVar("T")
 
 PART = 4 << 20  # bytes per block; small, because the library needs much of a Job's memory
+RANGE = 2 << 20  # bytes per request of a streamed read; each parallel reader holds at least one
 _PLANNED_BLOCKS = 12_500  # Azure allows 50,000, so an object can be four times its estimate
 _PAGE = 1000  # entries per page of a listing
 _CONFLICTS = ("BlobAlreadyExists", "ConditionNotMet")
@@ -80,40 +85,44 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
         return dates[-1]
 
     def get(self, key: str) -> bytes | None:
-        def once() -> bytes:
-            download = self.blob(key).download_blob(validate_content=True)
-            if download.size > MAX_GET_BYTES:
-                raise object_too_large(self.address, key)
-            return _require_size(download.readall(), download.size)
-
-        return self._unless_missing(once)
+        try:
+            return b"".join(self._ranges(key, MAX_RANGE, MAX_RANGE, limit=MAX_GET_BYTES))
+        except Corrupt as error:
+            if error.reason == Reason.OBJECT_MISSING:
+                return None
+            raise
 
     def pieces(self, key: str) -> Iterator[bytes]:
-        offset, size, etag = 0, 0, ""
-
-        def next_range() -> bytes:
-            nonlocal size, etag
-            if offset == 0:  # Without a range, the library fetches the first RANGE bytes, and accepts an empty blob.
-                download = self.blob(key).download_blob(validate_content=True)
-                size, etag = download.size, download.properties.etag
-            else:
-                download = self.blob(key).download_blob(
-                    offset, RANGE, validate_content=True, etag=etag, match_condition=MatchConditions.IfNotModified
-                )
-            length = min(RANGE, size - offset)
-            return _require_size(download.read(length), length)
-
-        while True:
-            data = self.request(next_range, expected=("BlobNotFound", "ConditionNotMet", "InvalidRange"))
-            if isinstance(data, RequestFailed):
-                if data.code == "BlobNotFound":
-                    raise object_missing(self.address, key)
-                raise object_replaced(self.address, key)
+        for data in self._ranges(key, PIECE, RANGE):  # Some readers need only the first piece.
             for start in range(0, len(data), PIECE):
                 yield data[start : start + PIECE]
-            offset += len(data)
-            if offset >= size:
-                return
+
+    def _ranges(self, key: str, first: int, step: int, *, limit: int | None = None) -> Iterator[bytes]:
+        """Yield a blob's `first` bytes, and then the rest in ranges of `step` bytes."""
+        size, etag = 0, ""
+
+        def fetch_first() -> bytes:
+            nonlocal size, etag
+            data, size, etag = download_range(self.blob(key), 0, first)
+            if limit is not None and size > limit:
+                raise object_too_large(self.address, key)
+            return data
+
+        def fetch(offset: int) -> bytes:
+            return download_range(self.blob(key), offset, step, etag)[0]
+
+        def retry(once: Callable[[], bytes]) -> bytes:
+            result = self.request(once, expected=("BlobNotFound", "ConditionNotMet", "InvalidRange"))
+            if not isinstance(result, RequestFailed):
+                return result
+            if result.code == "BlobNotFound":
+                raise object_missing(self.address, key)
+            if result.code == "InvalidRange" and not size:  # An empty blob has no first byte.
+                return b""
+            raise object_replaced(self.address, key)
+
+        yield retry(fetch_first)
+        yield from read_ahead(range(first, size, step), fetch, retry)
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         def send(**options: Any) -> object:
@@ -207,12 +216,6 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
             with self._making:  # The next call reads the credentials again, in case they were replaced.
                 self._made = None
             raise
-
-
-def _require_size(data: bytes, size: int) -> bytes:
-    if len(data) != size:
-        raise ConnectionError(f"the response has {len(data)} bytes instead of {size}")
-    return data
 
 
 class BlockUpload:

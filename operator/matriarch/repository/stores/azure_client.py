@@ -6,6 +6,8 @@ identity, and never asks a metadata server.
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import logging
 import os
 import re
@@ -13,9 +15,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from azure.core import MatchConditions
 from azure.core.credentials import AzureNamedKeyCredential, AzureSasCredential, TokenCredential
 from azure.core.pipeline.transport import RequestsTransport
-from azure.storage.blob import ContainerClient
+from azure.storage.blob import BlobClient, ContainerClient
 from requests import Session
 
 from matriarch.common.errors import Refused
@@ -28,7 +31,7 @@ from matriarch.repository.stores.http_adapter import StoreAdapter
 API_VERSION = "2026-02-06"  # pinned, because a new library can be ahead of some regions
 CONNECT_TIMEOUT = 20.0  # seconds; this also applies while a request is being sent
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
-RANGE = 1 << 20  # bytes per download request; the library copies them several times, in each parallel reader
+MAX_RANGE = 4 << 20  # bytes; the largest download for which Azure returns an MD5
 _WORKLOAD_IDENTITY = ("AZURE_CLIENT_ID", "AZURE_TENANT_ID", "AZURE_FEDERATED_TOKEN_FILE")  # set by the AKS webhook
 
 
@@ -47,7 +50,6 @@ def make_client(spec: AzureStore, connections: int, where: str) -> ContainerClie
         connection_timeout=CONNECT_TIMEOUT,
         read_timeout=READ_TIMEOUT,
         connection_verify=str(ca) if spec.credentials and ca.exists() else True,
-        connection_data_block_size=256 << 10,
     )
     return ContainerClient(
         url,
@@ -57,7 +59,6 @@ def make_client(spec: AzureStore, connections: int, where: str) -> ContainerClie
         transport=transport,
         retry_total=0,
         permit_redirects=False,
-        max_chunk_get_size=RANGE,
         max_single_put_size=5000 << 20,  # Azure's limit, so that the library never splits a `put` into blocks
         raw_response_hook=require_azure_response,
     )
@@ -68,6 +69,34 @@ def require_azure_response(response: Any) -> None:
     http = response.http_response
     if "x-ms-request-id" not in http.headers and http.status_code not in (401, 403):
         raise ConnectionError(f"a response with status {http.status_code} is incomplete or not from Blob Storage")
+
+
+def download_range(blob: BlobClient, offset: int, length: int, etag: str = "") -> tuple[bytes, int, str]:
+    """Return up to `length` bytes, checked against Azure's MD5, with the blob's size and ETag.
+
+    A hook takes the body, because the library's `validate_content` reads 10 KiB at a time and hashes it three times.
+    """
+    bodies: list[bytes] = []
+
+    def take_body(response: Any) -> None:
+        require_azure_response(response)
+        http = response.http_response
+        if http.status_code in (200, 206):
+            bodies.append(body := http.internal_response.raw.read())
+            md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+            if http.headers.get("Content-MD5", md5) != md5:
+                raise ConnectionError("the data was corrupted in transit")
+
+    options: dict[str, Any] = {"headers": {"x-ms-range-get-content-md5": "true"}, "raw_response_hook": take_body}
+    if etag:
+        options |= {"etag": etag, "match_condition": MatchConditions.IfNotModified}
+    properties = blob.download_blob(offset, length, **options).properties
+    data, size = bodies.pop(), int(str(properties.content_range).rpartition("/")[2])
+    if len(data) != (expected := min(length, size - offset)):
+        raise ConnectionError(f"the response has {len(data)} bytes instead of {expected}")
+    if not properties.etag:
+        raise ConnectionError("the response has no ETag")
+    return data, size, properties.etag
 
 
 def _credential(

@@ -34,9 +34,8 @@ Stores = Callable[[], tuple[AzureBlob, AzureBlob]]
 @pytest.fixture
 def proxy(azure_server: AzuriteServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultProxy]:
     monkeypatch.setattr(azure_client, "READ_TIMEOUT", 1.0)
-    monkeypatch.setattr(azure_client, "RANGE", RANGE)
-    monkeypatch.setattr(azure_blob, "RANGE", RANGE)
-    monkeypatch.setattr(azure_blob, "PART", RANGE)
+    for name in ("PIECE", "RANGE", "MAX_RANGE", "PART"):
+        monkeypatch.setattr(azure_blob, name, RANGE)
     with faultproxy.before(azure_server) as found:
         yield found
 
@@ -102,22 +101,22 @@ def test_an_equal_object_of_another_writer_is_not_taken_for_our_own(proxy: Fault
         store.put("there", shared.SMALL, if_absent=True)
 
 
-@pytest.mark.parametrize("name", ["put", "upload in parts", "get", "read"])
+@pytest.mark.parametrize(("name", "at"), [("put", 1), ("upload in parts", 1), ("get", 1), ("read", 1), ("read", 3)])
 def test_data_corrupted_in_transit_is_sent_again(
-    name: str, proxy: FaultProxy, stores: Stores, monkeypatch: pytest.MonkeyPatch
+    name: str, at: int, proxy: FaultProxy, stores: Stores, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     direct, store = stores()
     expected = CALLS[name](store), contents(direct)
     direct, store = stores()
-    pass_on = proxy._pass_on
+    pass_on, numbers = proxy._pass_on, itertools.count(1)
 
     def flip(message: bytes) -> bytes:
         return message[:-1] + bytes([message[-1] ^ 1])
 
-    def corrupt_the_first(request: bytes) -> bytes:
-        if len(proxy.seen) > 1:
+    def corrupt_one(request: bytes) -> bytes:
+        if next(numbers) != at:
             return pass_on(request)
         return pass_on(flip(request)) if request.startswith(b"PUT") else flip(pass_on(request))
 
-    monkeypatch.setattr(proxy, "_pass_on", corrupt_the_first)
+    monkeypatch.setattr(proxy, "_pass_on", corrupt_one)
     assert (CALLS[name](store), contents(direct)) == expected
