@@ -393,3 +393,9 @@ async def test_a_command_that_waits_has_an_end(monkeypatch: pytest.MonkeyPatch) 
     restore = {"kind": "Restore", "metadata": {"name": "undo", "namespace": "prod"}}
     with pytest.raises(Unavailable, match="continues in Kubernetes"):
         await commands.wait_for(Kube(), restore, 0.1)  # type: ignore[arg-type]
+
+
+def test_a_physical_restore_starts_without_the_logical_engine() -> None:
+    code = "import sys, matriarch.cli.standalone.backups.physical; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], env={**os.environ, "PYTHONPATH": "operator"})
+    assert b"matriarch.backup.postgresql.load.loader" not in modules.split()

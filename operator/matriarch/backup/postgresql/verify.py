@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.recovery import unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -91,6 +90,8 @@ def verify_backup(
             _compare_sealed(store, manifest, tracker, stop)
             return BackupVerification(manifest, unopened=UNOPENED[Reason(error.reason)])
         if opened.body.physical is None:
+            from matriarch.backup.postgresql.load import loader  # This would delay every physical restore.
+
             loader.check_object(store, opened, tracker, stop)
         else:
             unpacking.verify(store, opened, tracker, stop, keys=keys, chain=False, known=known)

@@ -7,7 +7,7 @@ import io
 import json
 import sys
 from collections.abc import Callable, Coroutine
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -65,6 +65,7 @@ class StoreAccess:
         self._settings = self._project if options.store is None else self._project.beside_flags()
         self.specs = stores.choose_stores(self._project, options.store, options.endpoint)
         self.spec = self.specs[0]
+        self._open = cache(lambda spec: open_store(spec, self.stop))  # A client is slow to create.
         self.stop, self.rate = StopFlag(), parse_rate(max_rate)
         self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
 
@@ -171,7 +172,7 @@ class StoreAccess:
         return self.spec.below(folder) if folder else self.spec
 
     def open(self) -> Store:
-        return open_store(self.spec, self.stop)
+        return self._open(self.spec)
 
     def open_checked(self) -> Store:
         store = self.open()
@@ -179,7 +180,7 @@ class StoreAccess:
         return store
 
     def open_cluster(self) -> Store:
-        return open_store(self.cluster_spec, self.stop)
+        return self._open(self.cluster_spec)
 
     def open_for_backup(self, *, in_empty_parent: bool = False) -> Store:
         store = self.open()
