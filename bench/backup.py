@@ -34,11 +34,12 @@ import os
 import platform
 import subprocess
 import tempfile
+from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from bench.backups import barman, delta_restore, incremental_peers, wal_archive, wal_peers
-from bench.backups.peers import Bed, files_in, server
+from bench.backups.peers import Bed, files_in, server, warm
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, middle
 from dev import s3
@@ -81,16 +82,18 @@ def parser() -> argparse.ArgumentParser:
     made.add_argument(
         "--blocks-only", action="store_true", help="incremental: compare only with repo-block, and restore nothing"
     )
+    made.add_argument("--zstd-only", action="store_true", help="skip pgBackRest's slow default, gzip")
     made.add_argument("--json", action="store_true", help="nothing but JSON on stdout")
     return made
 
 
-def physical(bed: Bed, rounds: int) -> Iterator[dict[str, tuple[Run, Run]]]:
+def physical(bed: Bed, rounds: int, *, gzip: bool) -> Iterator[dict[str, tuple[Run, Run]]]:
     """Backup and restore of each peer: after each round the medians until then."""
-    found: dict[str, list[tuple[Run, Run]]] = {OURS: [], THEIRS: [], THEIRS_ZSTD: []}
+    found: dict[str, list[tuple[Run, Run]]] = defaultdict(list)
     for _ in range(rounds):
         found[OURS].append(bed.our_physical())
-        found[THEIRS].append(bed.pgbackrest("gz", None))
+        if gzip:
+            found[THEIRS].append(bed.pgbackrest("gz", None))
         found[THEIRS_ZSTD].append(bed.pgbackrest("zst", bed.level))
         yield {name: (middle([b for b, _ in pairs]), middle([r for _, r in pairs])) for name, pairs in found.items()}
 
@@ -105,9 +108,9 @@ def logical(bed: Bed, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
 
 
 def physical_figures(found: dict[str, tuple[Run, Run]]) -> dict[str, float]:
-    (backup, restore), (gz, _), (zstd, zstd_restore) = found[OURS], found[THEIRS], found[THEIRS_ZSTD]
+    (backup, restore), (zstd, zstd_restore) = found[OURS], found[THEIRS_ZSTD]
     return {
-        "physical_vs_pgbackrest": round(gz.seconds / backup.seconds, 2),
+        **({"physical_vs_pgbackrest": round(found[THEIRS][0].seconds / backup.seconds, 2)} if THEIRS in found else {}),
         "physical_vs_pgbackrest_zstd": round(zstd.seconds / backup.seconds, 2),
         "restore_vs_pgbackrest": round(zstd_restore.seconds / restore.seconds, 2),
         "physical_size_ratio": round(backup.stored / zstd.stored, 3),
@@ -122,16 +125,6 @@ def logical_figures(ours: Run, alone: Run, pipeline: Run) -> dict[str, float]:
         "logical_vs_pipeline": round(pipeline.seconds / ours.seconds, 2),
         "logical_size_ratio": round(ours.stored / pipeline.stored, 3),
     }
-
-
-def warm(place: Path, size: int) -> None:
-    """Have the page cache hold `size` more bytes once: memory that a virtual machine never used before is slow the
-    first time, and whoever came first would pay for those after it."""
-    piece = b"\1" * (1 << 20)
-    with place.open("wb") as file:
-        for _ in range(-(-size // len(piece))):
-            file.write(piece)
-    place.unlink()
 
 
 @dataclass(slots=True)
@@ -170,7 +163,7 @@ def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
             # Last: the programs of another PostgreSQL come first on the path from here on.
             with known.part("incremental"):
                 for size, some, ratios in incremental_peers.measure(
-                    store, folder / "i", args.size, args.jobs, args.level, args.blocks_only
+                    store, folder / "i", args.size, args.jobs, args.level, args.blocks_only, args.zstd_only
                 ):
                     known.changed = size
                     known.runs.setdefault("incremental", []).extend(some)
@@ -182,7 +175,7 @@ def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
     runs, figures = known.runs, known.figures
     if "physical" in args.parts:
         with known.part("physical"):
-            for found in physical(bed, args.rounds):
+            for found in physical(bed, args.rounds, gzip=not args.zstd_only):
                 runs["physical"] = [run for pair in found.values() for run in pair]
                 figures.update(physical_figures(found))
     if "delta" in args.parts:

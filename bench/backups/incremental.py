@@ -29,6 +29,7 @@ import os
 import shutil
 import stat
 import tempfile
+import time
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
@@ -37,7 +38,7 @@ from bench.backups.peers import KEY, bytes_in, files_in
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, timed
 from dev import rootfs, s3
-from dev.host import need_linux_root
+from dev.host import DevError, need_linux_root
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.pgbox import _ENTER
 
@@ -143,9 +144,21 @@ def filled(folder: Path, size: float) -> Iterator[tuple[Postgres, int]]:
                    "SELECT pg_reload_conf()", "CHECKPOINT")  # fmt: skip
         rows = max(1000, round(size * GB / _ROW))
         server.sql(_FILL.format(rows=rows), "CREATE INDEX ON orders (id)", "VACUUM ANALYZE orders", "CHECKPOINT")
+        recycle_wal(server)
         yield server, rows
     finally:
         server.stop()
+
+
+def recycle_wal(server: Postgres) -> None:
+    """Summarize and recycle the WAL of the initial load. Otherwise the first backup's checkpoint would pay for it."""
+    deadline = time.monotonic() + 120
+    is_summarized = "SELECT summarized_lsn >= redo_lsn FROM pg_get_wal_summarizer_state(), pg_control_checkpoint()"
+    while not server.sql(is_summarized)[0][0]:
+        if time.monotonic() > deadline:
+            raise DevError("the WAL summarizer did not reach the last checkpoint")
+        time.sleep(0.2)
+    server.sql("CHECKPOINT")
 
 
 def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.backups import incremental
-from bench.backups.peers import Bed, check, files_in
+from bench.backups.peers import Bed, check, files_in, warm
 from dev import base, rootfs
 from dev.host import CACHE, DevError, lock, run
 from dev.hostconfig import debian_archives
@@ -74,7 +74,7 @@ def install(program: Path, root: Path, wrapper: Path) -> None:
 
 
 def measure(
-    store: S3Server, folder: Path, size: float, jobs: int, level: int, blocks_only: bool
+    store: S3Server, folder: Path, size: float, jobs: int, level: int, blocks_only: bool, zstd_only: bool
 ) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
     """Bytes of the server's files, the runs, and their figures: of the backups first, and then of the restores."""
     incremental.tools(folder / "bin")  # first on the path from here on, so before Debian 12's pgBackRest
@@ -85,7 +85,7 @@ def measure(
         "their-gz": ("pgBackRest gz default", ["--compress-type=gz"]),
         "their-zst": (f"pgBackRest zst {level} with blocks", zstd),
     }  # by their buckets
-    if blocks_only:
+    if blocks_only or zstd_only:
         del peers["their-gz"]
     with incremental.filled(folder / "p", min(size, LARGEST)) as (server, rows):
         held = files_in(server.folder / "data")
@@ -103,6 +103,7 @@ def measure(
         for bucket in peers:
             bed.bucket(bucket)
             bed.pgbackrest_stanza(bucket)
+        warm(folder / "warm", held)
         full = all_of("full", "full")
         incremental.change(server, rows, TOUCHED)
         some = all_of("incremental", "incr")
@@ -123,6 +124,7 @@ def figures(full: Mapping[str, Run], some: Mapping[str, Run]) -> dict[str, float
     if some["ours"].stored > full["ours"].stored / 2:
         raise DevError(f"the incremental backup stored {some['ours'].stored} bytes: that is a full one")
     ratios = {
+        "full_vs_pgbackrest_blocks": round(full["their-zst"].seconds / full["ours"].seconds, 2),
         "incremental_size_ratio": round(some["ours"].stored / some["their-zst"].stored, 3),
         "incremental_size_vs_full": round(some["ours"].stored / full["ours"].stored, 3),
     }

@@ -210,6 +210,15 @@ class Bed:
         return f"{BIN}/pg_dump -h {self.place} -U postgres {DATABASE}"
 
 
+def warm(place: Path, size: int) -> None:
+    """Fill `size` bytes of page cache and free them. A virtual machine's first use of its memory is slow."""
+    piece = b"\1" * (1 << 20)
+    with place.open("wb") as file:
+        for _ in range(-(-size // len(piece))):
+            file.write(piece)
+    place.unlink()
+
+
 def check(restored: Path) -> None:
     """That there is a whole server in it. Raises SystemExit."""
     if not (restored / "global" / "pg_control").exists() or not (restored / "base").is_dir():

@@ -58,6 +58,7 @@ def test_ratios_of_increments() -> None:
     full = {"ours": run(8, 100), "their-gz": run(9, 200), "their-zst": run(9, 100)}
     some = {"ours": run(2, 5), "their-gz": run(8, 180), "their-zst": run(1, 10)}
     assert incremental_peers.figures(full, some) == {
+        "full_vs_pgbackrest_blocks": 1.12,
         "incremental_vs_pgbackrest": 4.0,
         "incremental_vs_pgbackrest_zstd": 0.5,
         "incremental_size_ratio": 0.5,
