@@ -17,7 +17,7 @@ def undo_command(entry: ListedTransaction, options: UndoOptions) -> str | None:
     """Return the command that previews the entry's undo, unless its tables are unknown."""
     if (tables := _tables(entry)) is None:
         return None
-    is_span = entry.commits > 1 or entry.removals
+    is_span = entry.commits > 1 or entry.removals or entry.drops_files
     what = f"--since {entry.committed} --until {entry.until} {tables} --all" if is_span else f"--transaction {entry.id}"
     return f"matriarch undo {_where(options, '--url')} {what}"
 

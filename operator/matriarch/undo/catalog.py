@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary
 
@@ -14,6 +16,8 @@ from matriarch.sql.application import (
     application_settings,
 )
 from matriarch.sql.server import Session
+
+_SIZED_TYPE = re.compile(r"(?:text|character varying|(?P<numeric>numeric))(?:\((?P<size>\d+)(?P<scale>,\d+)?\))?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +33,15 @@ class Column:
     def is_converted_from(self, old: Column, *, is_rewritten: bool) -> bool:
         """Return whether old values have changed their meaning, even if the type has kept its name."""
         is_altered = is_rewritten and old.version not in (None, self.version)
-        return is_altered or old.type != self.type or not set(old.type_members) <= set(self.type_members)
+        keeps_values = old.type == self.type or (not is_rewritten and _is_widened(old.type, self.type))
+        return is_altered or not keeps_values or not set(old.type_members) <= set(self.type_members)
+
+
+def _is_widened(old_type: str, new_type: str) -> bool:
+    old, new = _SIZED_TYPE.fullmatch(old_type), _SIZED_TYPE.fullmatch(new_type)
+    if not old or not new or old["numeric"] != new["numeric"]:
+        return False
+    return not new["size"] or (old["scale"] == new["scale"] and float(old["size"] or math.inf) <= int(new["size"]))
 
 
 @dataclass(frozen=True, slots=True)

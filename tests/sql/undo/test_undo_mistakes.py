@@ -69,6 +69,19 @@ MISTAKES = {
         later="""ALTER TABLE book ADD language text NOT NULL DEFAULT 'en'; ALTER TABLE book ALTER language DROP DEFAULT;
                  UPDATE book SET language = 'de' WHERE id = 5;""",
     ),
+    "columns_renamed_and_widened_later": Mistake(
+        """ALTER TABLE book ALTER title TYPE varchar(20);
+           BEGIN; UPDATE book SET title = ''; DELETE FROM book WHERE id = 1; COMMIT""",
+        ("book deleted 1",),
+        later="""ALTER TABLE book ALTER title TYPE varchar(99), ADD isbn text; ALTER TABLE book RENAME title TO name;
+                 ALTER TABLE book RENAME id TO number; ALTER TABLE note RENAME body TO content;
+                 UPDATE book SET views = 7 WHERE number = 5;""",
+    ),
+    "batches_beside_a_legitimate_cascade": Mistake(
+        "".join(f"DELETE FROM note WHERE book <= {n}0;" for n in range(1, 7)),
+        ("note deleted 30",),
+        later="DELETE FROM member WHERE id = 5;",
+    ),
     "loop": Mistake(
         "".join(f"UPDATE book SET title = NULL WHERE id = {n};" for n in range(1, 191)),
         ("book updated 190",),

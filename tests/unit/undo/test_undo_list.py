@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from typer.testing import CliRunner
 
@@ -29,9 +31,13 @@ def commit(second: int, table: str = "t", rows: int = 1) -> ListedTransaction:
     ],
 )
 def test_runs(commits, runs, single):
-    listing = rank(commits, limit=5)
+    listing = rank(commits, limit=5, parents={})
     assert [(run.id, run.commits) for run in listing.runs] == runs
     assert [each.id for each in listing.transactions] == single
+
+
+def test_the_command_for_a_table_rewrite_is_a_span():
+    assert "--all" in undo_command(replace(commit(1), drops_files=True), UndoOptions(url="db", store="backups"))
 
 
 @pytest.mark.parametrize("url", ["postgresql://me:hunter/2@db/app", "postgresql://db/app?password=hunter2"])

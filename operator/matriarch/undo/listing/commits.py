@@ -91,7 +91,8 @@ class CommitReader:
             warnings.append(
                 f"The archive lacks {wal.name(oldest - 1)}: transactions up to that segment are not listed."
             )
-        found = rank(self._read(start), request.limit)
+        parents = {name: self.names[oid].parents for oid, name in wal.live.databases.items() if oid in self.names}
+        found = rank(self._read(start), request.limit, parents)
         if missing < wal.last and not self._is_past_end:
             after = next(time for number, time in wal.stored.items() if number > missing)
             raise Refused(
@@ -104,7 +105,7 @@ class CommitReader:
         if self._begun_earlier is not None:
             horizon = wal.horizon_before(self._begun_earlier)
             if (earlier := max(horizon.lsn if horizon else 0, oldest * SEGMENT_SIZE)) < start:
-                found = rank(self._read(earlier), request.limit)
+                found = rank(self._read(earlier), request.limit, parents)
         known = {text for names in self.names.values() for spellings in names.spellings.values() for text in spellings}
         warnings += [f"No table is named {name}." for name in request.tables if name.lower() not in known]
         return replace(found, warnings=tuple(warnings))

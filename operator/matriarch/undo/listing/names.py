@@ -36,6 +36,7 @@ _DROPPED_COLUMNS = """
     SELECT attrelid, attnum, a.xmin FROM pg_attribute a JOIN pg_class c ON c.oid = attrelid
     WHERE attisdropped AND NOT relispartition
 """
+_REFERENCES = "SELECT conrelid, confrelid FROM pg_constraint WHERE contype = 'f'"
 _COLUMN_NAMES = """
     SELECT attrelid, attnum, quote_ident(attname) FROM pg_attribute WHERE attrelid = ANY ($1) AND NOT attisdropped
 """
@@ -52,6 +53,7 @@ class DatabaseNames:
     """By OID and by file number. A partition has its root's name. None marks what is not listed, such as catalogs."""
     partitions: dict[int, str] = field(default_factory=dict)
     spellings: dict[str, set[str]] = field(default_factory=dict)  # of each table, in lower case
+    parents: dict[str, set[str]] = field(default_factory=dict)  # the other tables that each one references
     type_files: set[int] = field(default_factory=lambda: {PG_TYPE})
     dropped_columns: dict[int, dict[int, int]] = field(default_factory=dict)  # the transaction, by table and column
     columns: dict[tuple[int, int], str] = field(default_factory=dict)
@@ -68,6 +70,10 @@ class DatabaseNames:
                 self.partitions[oid] = partition
             if name:
                 self.spellings[name] = {each.lower() for each in TableName(schema, relation).spellings()}
+        for oids in await session.fetch(_REFERENCES):
+            child, parent = map(self.tables.get, oids)
+            if child and parent and child != parent:
+                self.parents.setdefault(child, set()).add(parent)
         for table, number, xid in await session.fetch(_DROPPED_COLUMNS):
             self.dropped_columns.setdefault(table, {})[number] = xid
         for table, number, name in await session.fetch(_COLUMN_NAMES, list(self.dropped_columns)):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
@@ -21,6 +21,7 @@ _LARGE = 1000  # A commit with more rows is also listed by itself, as is one wit
 _UNUSUAL = 3
 
 _Shape = frozenset[tuple[str, str]]  # the tables that a commit changed, each with a verb
+_Parents = Mapping[str, Mapping[str, set[str]]]  # the referenced tables, by database and table
 
 
 class _Largest:
@@ -68,7 +69,7 @@ class _Run:
         )
 
 
-def rank(commits: Iterable[ListedTransaction], limit: int) -> TransactionList:
+def rank(commits: Iterable[ListedTransaction], limit: int, parents: _Parents) -> TransactionList:
     """Return all removals, and up to `limit` other commits and as many runs, the largest first."""
     everything, single, runs = _Largest(limit), _Largest(limit), _Largest(limit)
     removing: list[ListedTransaction] = []
@@ -88,7 +89,7 @@ def rank(commits: Iterable[ListedTransaction], limit: int) -> TransactionList:
 
     for commit in commits:
         shape = frozenset((table.table, verb) for table in commit.tables for verb in table.counts)
-        keys, ended_by = _run_keys(commit, shape), datetime.fromisoformat(commit.committed) - RUN_GAP
+        keys, ended_by = _run_keys(commit, shape, parents), datetime.fromisoformat(commit.committed) - RUN_GAP
         for key in keys:
             if (old := open_runs.get(key)) and datetime.fromisoformat(old.until) < ended_by:
                 close(old)
@@ -115,13 +116,15 @@ def _largest_first(entries: list[ListedTransaction]) -> tuple[ListedTransaction,
     return tuple(sorted(entries, key=lambda entry: (entry.rows, entry.id), reverse=True))
 
 
-def _run_keys(commit: ListedTransaction, shape: _Shape) -> list[Hashable]:
-    """Commits are similar if they share a key. The deletes of one loop can cascade to different tables."""
+def _run_keys(commit: ListedTransaction, shape: _Shape, parents: _Parents) -> list[Hashable]:
+    """Commits are similar if they share a key. Deletes are compared by the tables where their cascades began."""
     if commit.removals:
         return [commit.database]
     deleted = sorted(table.table for table in commit.tables if table.deleted)
     if deleted and not any(table.inserted for table in commit.tables):
-        return [(commit.database, name) for name in deleted]
+        referenced = parents.get(commit.database, {})
+        origins = [name for name in deleted if referenced.get(name, set()).isdisjoint(deleted)]
+        return [(commit.database, name) for name in origins or deleted]
     return [(commit.database, shape)]
 
 

@@ -82,27 +82,34 @@ async def load_difference(session: Session, table: TableDifference) -> None:
 
 
 async def open_table(session: Session, table: TableDifference, lock_mode: str) -> LiveTable:
-    """Lock the table against schema changes. Raises Refused (CannotUndo) after any but a new column."""
-    leaves = []
+    """Lock the table against schema changes. Raises Refused (CannotUndo) if its old rows no longer fit."""
+    relations, leaves = [], []
     for leaf in table.leaves:
         relation = await catalog.read_relation(session, leaf.relation.oid, leaf.relation.name)
         await session.execute(f"LOCK ONLY {relation.name} IN {lock_mode} MODE")
         if relation.root != table.root.oid or relation != await catalog.read_relation(session, relation.oid):
             raise cannot_undo(f"{relation.name} has been attached, detached or replaced since the transaction.")
+        relations.append(relation)
+    root = await catalog.read_relation(session, table.root.oid)
+    columns = await catalog.read_columns(session, table.root.oid)
+    live_names = {column.number: column.name for column in columns}
+    for leaf, relation in zip(table.leaves, relations, strict=True):
         indexes = await catalog.read_unique_indexes(session, relation.oid)
-        key = next((each for each in indexes if each.identifies_rows and set(each.expressions) == set(leaf.key)), None)
+        key_names = {live_names.get(column.number, "") for column in table.columns if column.name in leaf.key}
+        key = next((each for each in indexes if each.identifies_rows and set(each.expressions) == key_names), None)
         if key is None and leaf.key:
             raise cannot_undo(f"The key of {relation.name} has changed since the transaction.")
         file_number = await session.fetchval("SELECT pg_relation_filenode($1::oid)", relation.oid)
         initial = await catalog.read_initial_values(session, relation)
         leaves.append(LiveLeaf(relation, key, indexes, leaf.file_number, file_number != leaf.file_number, initial))
-    root, columns = (
-        await catalog.read_relation(session, table.root.oid),
-        await catalog.read_columns(session, table.root.oid),
-    )
-    if changed := _changed_columns(table.columns, columns, is_rewritten=any(leaf.is_rewritten for leaf in leaves)):
-        raise cannot_undo(f"The schema of {root.name} has changed since the transaction. Check {', '.join(changed)}.")
-    shape, names = None, [column.name for column in table.columns]
+    if table.span and not set(table.columns) <= set(columns):
+        raise cannot_undo(f"The schema of {root.name} changed during the undo. Run the undo again.")
+    if changed := changed_columns(table.columns, columns, is_rewritten=any(leaf.is_rewritten for leaf in leaves)):
+        raise cannot_undo(
+            f"The schema of {root.name} has changed since the transaction. Check {', '.join(changed)}. "
+            "A span (--all) accepts dropped columns, and converted ones that --column names."
+        )
+    shape, names = None, [live_names[column.number] for column in table.columns]
     if table.span:
         shape = RowShape(root, columns, {"old": table.span.old, "new": table.span.new}, table.span.reverted)
     elif len(columns) > len(names):
@@ -110,9 +117,16 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
     return LiveTable(root, columns, leaves, shape)
 
 
-def _changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool) -> list[str]:
-    return sorted(column.name for column in set(then) - set(now)) or [
-        old.name for old, new in zip(then, now, strict=False) if new.is_converted_from(old, is_rewritten=is_rewritten)
+def changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool) -> list[str]:
+    """Name the columns that were dropped, converted, or replaced by another column of their name."""
+    by_number, by_name = {column.number: column for column in now}, {column.name: column for column in now}
+    return [
+        old.name
+        for old in then
+        if (new := by_number.get(old.number)) is None
+        or by_name.get(old.name, new) != new
+        or (new.generated, new.is_always_identity) != (old.generated, old.is_always_identity)
+        or new.is_converted_from(old, is_rewritten=is_rewritten)
     ]
 
 
