@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from matriarch.common.cancellation import together
-from matriarch.online_import.catalog import FUNCTION_NAME, IMPORTED_SCHEMAS, kept, names, user_object
+from matriarch.online_import.catalog import FUNCTION_NAME, IMPORTED_RELATION, IMPORTED_SCHEMAS, kept, names, user_object
 from matriarch.online_import.model import Finding, about
 from matriarch.online_import.roles import ServerRole, read_roles, used_roles
 from matriarch.online_import.settings import is_closing_setting, same_value, server_defaults
@@ -51,6 +51,15 @@ _PRIVILEGES = f"""
         WHERE rolname <> ALL ($2) AND rolname <> 'pg_database_owner'
     ) privileges (name, privilege, is_held) GROUP BY name
 """
+_LOGINS = """
+    SELECT rolname FROM pg_roles r WHERE rolcanlogin AND has_database_privilege(r.oid, current_database(), 'CONNECT')
+"""
+# These have a privilege on a table, or belong to a role that owns or was granted something in the database.
+_PRIVILEGED_LOGINS = f"""{_LOGINS} AND NOT rolsuper AND (
+    EXISTS (SELECT FROM unnest($1::name[]) used WHERE pg_has_role(r.oid, used, 'MEMBER'))
+    OR EXISTS (SELECT FROM pg_class c WHERE {IMPORTED_RELATION} AND relkind IN ('r', 'p', 'v', 'm')
+               AND has_table_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE, DELETE, TRUNCATE')))
+"""
 
 
 async def compare_logins(run: ImportRun) -> list[Finding]:
@@ -58,15 +67,16 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
     source, target, renamed = run.source, run.target, run.state.renamed_roles
     on_source, on_target = await together(read_roles(source), read_roles(target))
     used = await used_roles(run, on_source)
-    may_connect = "SELECT rolname FROM pg_roles WHERE has_database_privilege(oid, current_database(), 'CONNECT')"
+    admitted = on_source.keys() & await names(source.session, _LOGINS)
+    privileged = await _privileged_logins(target, on_target)
     found, missing, logins = [], [], {}
-    for name in sorted(on_source.keys() & await names(source.session, may_connect)):
+    for name in sorted(admitted):
         old, new = on_source[name], on_target.get(renamed.get(name, name))
-        if not old.login or (old.is_service and name != source.login):
+        if old.is_service and name != source.login:
             continue
         if new is None or not new.login:
             missing.append(name)
-        elif name in used or old.superuser:
+        elif name in used or new.name in privileged or old.superuser:
             logins[name] = new.name
             changes = [*_changed_attributes(old, new)]
             if not (old.superuser or new.superuser):
@@ -78,9 +88,18 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
                 found.append(Finding("warning", "LoginRights", f"On the target, {label} {'; '.join(changes)}."))
     fix = "Create those that the application needs."
     found += about(Finding("warning", "MissingLogins", "These roles can log in only to the source", fix), missing)
+    extra = sorted(privileged - admitted - {target.login, *renamed.values()})
+    message, fix = "These logins have access only on the target", "Disable those that should have none."
+    found += about(Finding("warning", "ExtraLogins", message, fix), extra)
     message, fix = "These logins have no password on the target", "Set one before the cut-over."
     found += about(Finding("warning", "NoPassword", message, fix), run.state.roles_without_password)
     return found + await _compare_settings(run, logins)
+
+
+async def _privileged_logins(side: Side, roles: Mapping[str, ServerRole]) -> set[str]:
+    """Roles that predate the import are not altered, so they can keep access that the source has withdrawn."""
+    rows = await side.session.fetch(_PRIVILEGED_LOGINS, [name for name, role in roles.items() if role.referenced])
+    return {name for (name,) in rows if name in roles and not roles[name].is_service}
 
 
 async def _privileges(run: ImportRun, side: Side, login: str) -> Privileges:

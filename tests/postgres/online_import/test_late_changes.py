@@ -46,6 +46,25 @@ async def test_what_the_source_withdraws_is_withdrawn_on_the_target(pair):
     assert (logins, kept) == ([True, True, False], [False] * 3)
 
 
+async def test_access_that_only_the_targets_existing_roles_keep_is_named(pair):
+    """An earlier attempt or `pg_dumpall --roles-only` leaves such roles, and the import does not alter them."""
+    source, withdrawn = pair.source, ["disabled", "deleted", "demoted"]
+    logins = [*withdrawn, "unchanged"]
+    create = [f"CREATE USER {name} PASSWORD 'first' IN ROLE analysts" for name in logins]
+    for side in (source, pair.target):
+        side.server.sql(UNLOGGED, "CREATE ROLE analysts", *create)
+    pair.target.server.sql("CREATE USER unrelated")
+    try:
+        await source.execute("GRANT SELECT ON ledger TO analysts")
+        await pair.importer().start()
+        source.server.sql("ALTER ROLE disabled NOLOGIN", "DROP ROLE deleted", "REVOKE analysts FROM demoted")
+        warnings = " ".join((await pair.importer().cutover()).warnings)
+        assert [name for name in (*logins, "unrelated") if name in warnings] == withdrawn
+    finally:
+        for side in (source, pair.target):
+            side.server.sql(f"DROP ROLE IF EXISTS unrelated, {', '.join(logins)}")
+
+
 async def test_a_new_copy_drops_revoked_schema_grants(pair):
     await pair.source.execute("CREATE SCHEMA payroll; GRANT CREATE ON SCHEMA payroll, public TO web")
     await pair.importer().start()

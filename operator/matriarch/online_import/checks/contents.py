@@ -101,8 +101,9 @@ async def check_contents(source: Side, tables: Sequence[ImportedTable], *, offli
     session, found = source.session, []
     for finding, query in (_ALWAYS if offline else _ALWAYS | _ONLINE).items():
         found += about(finding, await names(session, query))
+    fix = f"{_USE_BACKUP} Large objects cannot be left out."
     found += about(
-        Finding("obstacle", "UnsupportedObject", "The import does not copy objects such as these", _USE_BACKUP),
+        Finding("obstacle", "UnsupportedObject", "The import does not copy objects such as these", fix),
         await description.unsupported_objects(session),
     )
     reasons = [] if offline else [(table, await paused_tables.reason_to_pause(source, table)) for table in tables]
