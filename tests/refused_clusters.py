@@ -130,23 +130,20 @@ CLUSTERS: tuple[Bad, ...] = (
         "spec.storage.size",
         "size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include a unit, as in 10Gi",
     ),
-    cluster(
-        "storage class added later",
-        {"storage": {"storageClassName": "fast"}},
-        "spec.storage",
-        "storageClassName cannot change, because volumes keep their class: put the old value back, or restore a backup"
-        " into a new cluster",
-        old={},
-        twin=False,
-    ),
-    cluster(
-        "storage class changed",
-        {"storage": {"storageClassName": "fast"}},
-        "spec.storage",
-        "storageClassName cannot change, because volumes keep their class: put the old value back, or restore a backup"
-        " into a new cluster",
-        old={"storage": {"storageClassName": "slow"}},
-        twin=False,
+    *(
+        cluster(
+            f"storage class {what}",
+            {**single, "storage": {"storageClassName": "fast"}},
+            "spec.storage",
+            "storageClassName cannot change with a single instance: set instances to 2 until the volumes are "
+            "replaced, or for SQLite restore a backup into a new cluster",
+            old={**single, "storage": old},
+            twin=False,
+        )
+        for what, single, old in (
+            ("added later", SQLITE, {}),
+            ("changed", {"instances": 1}, {"storageClassName": "slow"}),
+        )
     ),
     cluster(
         "fromStore without a store",

@@ -18,6 +18,7 @@ from dev.kubebox.names import Cluster, find
 from dev.kubebox.volumes import Volume, bytes_of, quantity, size_for
 
 CLASS = "local"
+DIRECTORY_CLASS = "directory"
 PROVISIONER = "matriarch.dev/local"
 INTERVAL = 0.25  # seconds between two rounds
 
@@ -35,6 +36,11 @@ def storage_class() -> Object:
     }
 
 
+def directory_class() -> Object:
+    """A class like local-path, which a test can create: plain directories on the host's disk that cannot expand."""
+    return storage_class() | {"metadata": {"name": DIRECTORY_CLASS}, "allowVolumeExpansion": False}
+
+
 @dataclass(frozen=True, slots=True)
 class Work:
     """What a round has to do; each list holds what it is done for."""
@@ -50,7 +56,7 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
     found = Work([], [], [])
     for claim in claims:
         spec, meta = claim["spec"], claim["metadata"]
-        if spec.get("storageClassName") != CLASS or "deletionTimestamp" in meta:
+        if spec.get("storageClassName") not in (CLASS, DIRECTORY_CLASS) or "deletionTimestamp" in meta:
             continue
         volume = by_name.get(spec.get("volumeName") or volume_name(claim))
         if volume is None:
@@ -63,7 +69,7 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
     for volume in volumes:
         spec = volume["spec"]
         if (
-            spec.get("storageClassName") == CLASS
+            spec.get("storageClassName") in (CLASS, DIRECTORY_CLASS)
             and spec.get("persistentVolumeReclaimPolicy") == "Delete"
             and volume.get("status", {}).get("phase") == "Released"
         ):
@@ -101,7 +107,7 @@ def persistent_volume(claim: Object, size: int, path: Path) -> Object:
         "spec": {
             "capacity": {"storage": quantity(size)},
             "accessModes": claim["spec"]["accessModes"],
-            "storageClassName": CLASS,
+            "storageClassName": claim["spec"]["storageClassName"],
             "persistentVolumeReclaimPolicy": "Delete",
             "local": {"path": str(path)},
             "claimRef": {
@@ -124,7 +130,10 @@ def make(cluster: Cluster, api: Api, claim: Object) -> None:
     """A file system and its volume object for a claim."""
     size = size_for(_wanted(claim))
     volume = _volume(cluster, cluster.node(selected_node(claim)).name, volume_name(claim))
-    volume.make(size)
+    if claim["spec"]["storageClassName"] == DIRECTORY_CLASS:
+        volume.mount.mkdir(parents=True, exist_ok=True)
+    else:
+        volume.make(size)
     api.call("POST", "/api/v1/persistentvolumes", persistent_volume(claim, size, volume.mount))
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -102,7 +103,7 @@ class Volume:
         for path in (self.image, self.folder / "image.half"):
             path.unlink(missing_ok=True)
         with contextlib.suppress(FileNotFoundError):
-            self.mount.rmdir()
+            shutil.rmtree(self.mount)  # a directory volume still has its files
         with contextlib.suppress(FileNotFoundError):
             self.folder.rmdir()
 

@@ -30,7 +30,7 @@ spec:
       instances: 3
       storage:
         size: 200Gi
-        # Omit the storage class to use the default one. It cannot change later.
+        # Omit the storage class to use the default one.
         # storageClassName: fast
       backup:
         stores: # can be the same store: the new cluster gets its own folder

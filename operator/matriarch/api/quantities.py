@@ -22,12 +22,14 @@ SIZE = Rule(
     broken=lambda s: s.size is not None and quantity(s.size) < quantity(MINIMUM_STORAGE),
 )
 
+HAS_REPLICA_CEL = "(has(self.spec.instances) && self.spec.instances > 1)"
+NEEDS_REPLICA = "set instances to 2 until the volumes are replaced, or for SQLite restore a backup into a new cluster"
+
 STORAGE_CLASS = Rule(
-    cel="(has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) ||"
+    cel=f"{HAS_REPLICA_CEL} || (has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) ||"
     " (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '') =="
     " (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '')",
-    message="storageClassName cannot change, because volumes keep their class: put the old value back, or restore a"
-    " backup into a new cluster",
+    message=f"storageClassName cannot change with a single instance: {NEEDS_REPLICA}",
     field=".spec.storage",
 )
 """A rule for the whole DatabaseCluster, because it reads the status."""

@@ -25,7 +25,9 @@ from matriarch.decide.cluster.assessment import (
 )
 from matriarch.decide.cluster.facts import ClusterSnapshot
 from matriarch.decide.cluster.volume_growth import unfinished_expansion
+from matriarch.decide.cluster.volume_replacement import is_outdated
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, describe_hold
+from matriarch.decide.instance.disk_space import how_to_add_space
 from matriarch.decide.objects import Manifest, rfc3339, status_of
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -85,8 +87,11 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
         details = "; ".join(
             f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{free_space_note(i)}" for i in tight
         )
-        found.append(Condition("VolumePressure", "True", "SeeMessage", f"{details}. Raise spec.storage.size."))
-    claims = {i.name: i.claim for i in facts.instances if i.name in facts.desired.instances}
+        fix = how_to_add_space(shared_disk=all(i.agent is not None and i.agent.shared_disk for i in tight))
+        found.append(Condition("VolumePressure", "True", "SeeMessage", f"{details}. {fix}."))
+    claims = {
+        i.name: i.claim for i in facts.instances if i.name in facts.desired.instances and not is_outdated(facts, i)
+    }
     if expansion := unfinished_expansion(claims, facts.desired.storage):
         found.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
     if facts.desired.poolers:

@@ -27,6 +27,8 @@ class Blueprint:
     preload: Preload = field(default_factory=Preload)
     """What the extensions in the cluster's databases need."""
     pooler_resets_sessions: bool = False
+    temporary_instance: str = ""
+    """The last of `instances`, if it exists only while volumes are replaced."""
 
     @property
     def name(self) -> str:

@@ -22,11 +22,19 @@ ACCEPTED = "accepted-spec.json"
 PRELOAD = (SYNC_WAIT, DOOR, "pg_stat_statements")
 
 
-def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = None, *, closed_by: str = "") -> Object:
+def config(
+    b: Blueprint,
+    bootstrap: str,
+    published: Mapping[str, Any] | None = None,
+    *,
+    closed_by: str = "",
+    volume_bytes: Mapping[str, int] | None = None,
+) -> Object:
     """Build the cluster's ConfigMap.
 
     `bootstrap` is the instance that the Lease was created for. `published` is the document currently in the ConfigMap.
-    `closed_by` is the UID of the in-place Restore during which instances reject clients.
+    `closed_by` is the UID of the in-place Restore during which instances reject clients. `volume_bytes` has the size
+    of each instance's PVC, which an agent cannot measure on a directory volume.
 
     The document's generation starts at the DatabaseCluster's, and increases by at least one whenever the content
     changes. Agents can therefore distinguish two documents even if the resource did not change between them.
@@ -80,6 +88,8 @@ def config(b: Blueprint, bootstrap: str, published: Mapping[str, Any] | None = N
         forget.add(upgrade.id)
     if forget:
         document["forget_replaced"] = sorted(forget)
+    if volume_bytes:
+        document["volume_bytes"] = dict(volume_bytes)
     if closed_by:
         document["closed_by"] = closed_by
     document["generation"] = meta.generation

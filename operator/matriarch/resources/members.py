@@ -33,4 +33,5 @@ def owner_of(cluster: Mapping[str, Any], instance: str | None) -> str:
 def total_instances(cluster: Mapping[str, Any]) -> int:
     """Return how many instances the cluster should have. `spec.instances` counts those of each member."""
     scaled = ((cluster.get("status") or {}).get("autoscaling") or {}).get("instances", 0)
-    return int(max(cluster["spec"].get("instances") or 1, scaled)) * max(len(members(cluster)), 1)
+    temporary = ((cluster.get("status") or {}).get("storage") or {}).get("temporaryInstance", False)
+    return int(max(cluster["spec"].get("instances") or 1, scaled) + temporary) * max(len(members(cluster)), 1)

@@ -38,6 +38,9 @@ def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = 
         **names.NO_MESH_ANNOTATIONS,
     }
     metadata["labels"] |= names.NO_MESH | archive.pod_labels(b)
+    _ignore_temporary_instance(spec["affinity"]["podAntiAffinity"])  # not part of the hash
+    if _may_share_node(b, instance):
+        metadata["labels"][names.TEMPORARY_LABEL] = "true"
     if restart:
         metadata["annotations"][names.RESTART] = restart
     container = spec["containers"][0]
@@ -45,6 +48,19 @@ def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = 
     own = {"MATRIARCH_CLAIM_UID": claim_uid, "MATRIARCH_SOURCE_SECRET": source or ""}  # not part of the hash
     container["env"] = [*container["env"], *({"name": name, "value": value} for name, value in own.items() if value)]
     return with_metadata(b.cluster, {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+
+
+def _may_share_node(b: Blueprint, instance: str) -> bool:
+    """A temporary instance without a vote needs no node of its own, so three nodes can replace three volumes."""
+    return instance == b.temporary_instance and instance in b.defaults.cascading
+
+
+def _ignore_temporary_instance(anti_affinity: Object) -> None:
+    """Keep it from pushing two other instances onto one node, where their new volumes would hold them for good."""
+    preferred = anti_affinity.get("preferredDuringSchedulingIgnoredDuringExecution", ())
+    required = anti_affinity.get("requiredDuringSchedulingIgnoredDuringExecution", ())
+    for term in (*required, *(weighted["podAffinityTerm"] for weighted in preferred)):
+        term["labelSelector"]["matchExpressions"] = [{"key": names.TEMPORARY_LABEL, "operator": "DoesNotExist"}]
 
 
 def pod_hash(b: Blueprint, instance: str) -> str:
@@ -61,7 +77,7 @@ def pod_hash(b: Blueprint, instance: str) -> str:
 
 def _spec(b: Blueprint, instance: str) -> Object:
     spread = b.cluster.spec.scheduling.spread if b.cluster.spec.scheduling else None
-    spec = {
+    spec: Object = {
         "serviceAccountName": b.name,
         "hostname": instance,
         "subdomain": names.members_service(b.name),
@@ -72,6 +88,8 @@ def _spec(b: Blueprint, instance: str) -> Object:
         "volumes": _volumes(b, instance),
         **placement(b.cluster.spec, anti_affinity(spread, names.selector(b.name))),
     }
+    if _may_share_node(b, instance):
+        spec["affinity"]["podAntiAffinity"] = {}
     return customize_instance(spec, b.cluster.spec)
 
 

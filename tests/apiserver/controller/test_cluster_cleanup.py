@@ -177,7 +177,7 @@ class TestData:
         await cluster_world.reconcile()
         advice = await cluster_world.condition("Advice")
         assert advice is not None
-        assert "cannot shrink" in advice["message"]
+        assert "2Gi" in advice["message"]
         await cluster_world.reconcile(2)
         assert "Pod" in {kind for kind, _ in await cluster_world.objects()}
 

@@ -144,20 +144,18 @@ def test_storage_can_grow(http: Http, namespace: str) -> None:
     assert http.merge(manifest("DatabaseCluster", {"storage": {"size": "0.02Ti"}}), namespace).code == 200
 
 
-def test_storage_can_shrink_to_what_the_volumes_have_and_no_further(http: Http, namespace: str) -> None:
+def test_storage_shrinks_below_the_volumes_only_if_they_can_be_replaced(http: Http, namespace: str) -> None:
     """A class that lets no volume grow would keep the cluster from ever being ready again."""
     http.create(manifest("DatabaseCluster"), namespace)
     assert _status(http, namespace, {"volumeSize": "10Gi"}, "matriarch-controller") == (200, "")
     assert http.merge(manifest("DatabaseCluster", {"storage": {"size": "20Gi"}}), namespace).code == 200
     assert http.merge(manifest("DatabaseCluster"), namespace).code == 200
-    refused = http.merge(manifest("DatabaseCluster", {"storage": {"size": "9.9Gi"}}), namespace)
-    assert refused.code == 422
-    ((field, said),) = refused.causes
-    assert field == "spec.storage.size"
-    assert said.endswith(
-        "size cannot shrink from 10Gi to 9.9Gi, because volumes can only grow: put the old size back, or restore a"
-        " backup into a new cluster"
-    )
+    smaller = {"storage": {"size": "9.9Gi"}}
+    for obstacle in ({"instances": 1}, {"autoscaling": {"storage": {"maxSize": "20Gi"}}}):
+        ((field, message),) = http.merge(manifest("DatabaseCluster", smaller | obstacle), namespace).causes
+        assert field == "spec.storage.size"
+        assert "from 10Gi to 9.9Gi" in message
+    assert http.merge(manifest("DatabaseCluster", smaller), namespace).code == 200
     larger = {"volumeSize": "30Gi"}  # somebody grew the claims: the status must be taken all the same
     assert _status(http, namespace, larger, "matriarch-controller") == (200, "")
 

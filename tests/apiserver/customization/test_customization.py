@@ -211,7 +211,7 @@ async def test_a_mistyped_storage_class_is_named_and_corrected(
     await w.bind("orders-1")
     await w.reconcile()
     with pytest.raises(Invalid, match=r"spec\.storage"):
-        await w.change(storage={"storageClassName": "other"})
+        await w.change(instances=engine["instances"] and 1, storage={"storageClassName": "other"})
 
 
 async def test_instances_stay_on_the_architecture_of_their_data(cluster_world: ClusterWorld) -> None:

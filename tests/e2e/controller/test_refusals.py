@@ -41,7 +41,7 @@ def test_a_bad_cluster_is_refused_by_the_api_server(
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        ({"storage": {"size": "512Mi"}}, "size cannot shrink from 1Gi to 512Mi"),
+        ({"instances": 1, "storage": {"size": "512Mi"}}, "size cannot shrink from 1Gi to 512Mi"),
         ({"bootstrap": {"database": "other"}}, "cannot change"),
         ({"version": "16"}, "version 16 is not supported"),
     ],

@@ -17,9 +17,11 @@ from matriarch.decide.cluster.actions import (
     CreatePod,
     DeleteClaim,
     DeletePod,
+    DiscardClaim,
     GrowClaim,
     MoveBootstrap,
     Plan,
+    ReplaceClaim,
     RestartPostgres,
     RestoreLease,
     Resume,
@@ -174,6 +176,8 @@ class World:
                 assert name not in self.desired.instances
                 assert self.claims[name].uid == uid
                 self.claims[name] = replace(self.claims[name], terminating=True)
+            case DiscardClaim(name) | ReplaceClaim(name):
+                self.claims[name] = replace(self.claims[name], terminating=True, unprovisioned=False)
             case Resume(restore):
                 assert self.lease is not None
                 self.lease = lease_changes.resumed(self.lease, restore)

@@ -1065,13 +1065,13 @@ spec:
                       rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
                   properties:
                     size:
-                      description: Volume size. It cannot shrink.
+                      description: Volume size. Lowering it replaces the volumes.
                       maxLength: 32
                       minLength: 1
                       pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
                     storageClassName:
-                      description: Defaults to the default StorageClass. Immutable once a volume is bound.
+                      description: Defaults to the default StorageClass. Changing it replaces the volumes.
                       maxLength: 253
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -2994,13 +2994,33 @@ spec:
                 readyInstances:
                   type: integer
                 volumeSize:
-                  description: Largest request among the instance PVCs, and the minimum for `storage.size`.
+                  description: Largest request among the instance PVCs.
                   maxLength: 32
                   minLength: 1
                   pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                storage:
+                  description: The `spec.storage` that was seen last, and the progress of a volume replacement.
+                  type: object
+                  properties:
+                    size:
+                      maxLength: 32
+                      minLength: 1
+                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                      type: string
+                    storageClassName:
+                      type: string
+                    changingClass:
+                      type: boolean
+                    shrinkingFrom:
+                      maxLength: 32
+                      minLength: 1
+                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
+                      type: string
+                    temporaryInstance:
+                      type: boolean
                 awaitsVolumes:
-                  description: True while a new cluster has no bound volume, so that `storage.storageClassName` can change.
+                  description: True while a new cluster has no bound volume.
                   type: boolean
                 architecture:
                   description: The CPU architecture that the instances stay on.
@@ -4302,12 +4322,15 @@ spec:
                 && int(self.spec.primary.substring(self.spec.primary.size() - 1)) <= (has(self.spec.instances) ? self.spec.instances
                 : 1))'
             - fieldPath: .spec.storage.size
-              message: 'size cannot shrink, because volumes can only grow: put the old size back, or restore a backup into
-                a new cluster'
+              message: 'size cannot shrink with autoscaling.storage or a single instance: remove the former, and set instances
+                to 2 until the volumes are replaced, or for SQLite restore a backup into a new cluster'
               messageExpression: '''size cannot shrink from '' + self.status.volumeSize + '' to '' + self.spec.storage.size
-                + '', because volumes can only grow: put the old size back, or restore a backup into a new cluster'''
-              rule: '!has(self.status) || !has(self.status.volumeSize) || self.spec.storage.size == oldSelf.spec.storage.size
-                || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0'
+                + '' with autoscaling.storage or a single instance: remove the former, and set instances to 2 until the volumes
+                are replaced, or for SQLite restore a backup into a new cluster'''
+              rule: '!has(self.status) || !has(self.status.volumeSize) || ((has(self.spec.instances) && self.spec.instances
+                > 1) && !(has(self.spec.autoscaling) && has(self.spec.autoscaling.storage))) || self.spec.storage.size ==
+                oldSelf.spec.storage.size || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize))
+                >= 0'
             - fieldPath: .spec.replication.priorities
               message: 'priorities name an instance that this cluster does not have: name <cluster>-1 to <cluster>-<instances>,
                 or remove the entry'
@@ -4345,11 +4368,11 @@ spec:
               rule: '!(has(self.spec.replication) && has(self.spec.replication.mode) && self.spec.replication.mode in [''multi-primary'',
                 ''master-master'', ''sharded'', ''cluster'']) || self.metadata.name.size() <= 36'
             - fieldPath: .spec.storage
-              message: 'storageClassName cannot change, because volumes keep their class: put the old value back, or restore
-                a backup into a new cluster'
-              rule: '(has(self.status) && has(self.status.awaitsVolumes) && self.status.awaitsVolumes) || (has(self.spec.storage.storageClassName)
-                ? self.spec.storage.storageClassName : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName
-                : '''')'
+              message: 'storageClassName cannot change with a single instance: set instances to 2 until the volumes are replaced,
+                or for SQLite restore a backup into a new cluster'
+              rule: '(has(self.spec.instances) && self.spec.instances > 1) || (has(self.status) && has(self.status.awaitsVolumes)
+                && self.status.awaitsVolumes) || (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName
+                : '''') == (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '''')'
             - fieldPath: .spec.version
               message: 'version cannot be lower than the version of the data: put it back, or restore a backup into a new
                 cluster'

@@ -15,6 +15,7 @@ from matriarch.api.cluster.replication import Replication
 from matriarch.api.cluster.sqlite import IS_SQLITE, SQLITE_SPEC
 from matriarch.api.cluster.topology_rules import TOPOLOGY_OBJECT, TOPOLOGY_SPEC
 from matriarch.api.model import Metadata, Rule
+from matriarch.api.quantities import HAS_REPLICA_CEL, NEEDS_REPLICA
 from matriarch.postgres.version import VERSIONS
 
 NAME = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"
@@ -142,6 +143,8 @@ def not_backup(cel: str, field: str, name: Callable[[Any], str]) -> Rule:
     )
 
 
+_SHRINKING = f"with autoscaling.storage or a single instance: remove the former, and {NEEDS_REPLICA}"
+
 CLUSTER_OBJECT: tuple[Rule, ...] = (
     Rule(
         cel=f"self.metadata.name.size() <= 40 && self.metadata.name.matches('{NAME}')",
@@ -160,12 +163,12 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
     ),
     Rule(  # compares with the volumes, not the old spec, so that a failed expansion can be reverted
         cel="!has(self.status) || !has(self.status.volumeSize) ||"
+        f" ({HAS_REPLICA_CEL} && !(has(self.spec.autoscaling) && has(self.spec.autoscaling.storage))) ||"
         " self.spec.storage.size == oldSelf.spec.storage.size ||"
         " quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0",
-        message="size cannot shrink, because volumes can only grow: put the old size back, or restore a backup into "
-        "a new cluster",
-        message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size + ',"
-        " because volumes can only grow: put the old size back, or restore a backup into a new cluster'",
+        message=f"size cannot shrink {_SHRINKING}",
+        message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size +"
+        f" ' {_SHRINKING}'",
         field=".spec.storage.size",
     ),
     Rule(

@@ -52,9 +52,9 @@ class Storage(Model):
     """The volume of each instance."""
 
     size: Quantity
-    """Volume size. It cannot shrink."""
+    """Volume size. Lowering it replaces the volumes."""
     storage_class_name: ObjectName | None = None
-    """Defaults to the default StorageClass. Immutable once a volume is bound."""
+    """Defaults to the default StorageClass. Changing it replaces the volumes."""
 
     rules: ClassVar[tuple[Rule, ...]] = (SIZE,)
 

@@ -337,6 +337,16 @@ class RolloutStatus(Model):
     """Whether any Pod awaits replacement or restart."""
 
 
+class StorageStatus(Model):
+    """The `spec.storage` that was seen last, and the progress of a volume replacement."""
+
+    size: Quantity | None = None
+    storage_class_name: str | None = None
+    changing_class: bool | None = None
+    shrinking_from: Quantity | None = None
+    temporary_instance: bool | None = None
+
+
 class Handled(Model):
     """Requests for a new primary that were executed or rejected. Each is handled once."""
 
@@ -392,9 +402,10 @@ class DatabaseClusterStatus(Status):
     """How many instances exist."""
     ready_instances: int | None = None
     volume_size: Quantity | None = None
-    """Largest request among the instance PVCs, and the minimum for `storage.size`."""
+    """Largest request among the instance PVCs."""
+    storage: StorageStatus | None = None
     awaits_volumes: bool | None = None
-    """True while a new cluster has no bound volume, so that `storage.storageClassName` can change."""
+    """True while a new cluster has no bound volume."""
     architecture: Annotated[str, Field(max_length=16)] | None = None
     """The CPU architecture that the instances stay on."""
     bootstrap: BootstrapStatus | None = None

@@ -125,10 +125,12 @@ def _grow_volumes(
     cluster, grown_at = state.cluster, parse_time(state.status.get("grownAt"))
     requested, current = int(quantity(cluster.spec.storage.size)), {i.name for i in cluster.status.instance_statuses}
     disk, growth = forecasts.disk, forecasts.volume_growth
+    sizes = {name: claim.size for name, claim in claims.items()}
     usages = [
         volume.VolumeUsage(
             instance=point.instance,
-            capacity_bytes=max(point.volume_bytes, int(requested * 0.9)),  # the point may predate an expansion
+            # The point may predate an expansion, or reflect the free space of a disk that the volume shares.
+            capacity_bytes=max(min(point.volume_bytes, sizes.get(point.instance, requested)), int(requested * 0.9)),
             used_bytes=point.volume_used_bytes or 0,
             inactive_slot_bytes=point.inactive_slot_bytes or 0,
             forecast_bytes=disk.next_day.value if disk and point.instance == cluster.status.primary else None,

@@ -49,6 +49,7 @@ from matriarch.decide.cluster.actions import (
     NotePolicy,
     Own,
     Remove,
+    ReplaceClaim,
     RestartPostgres,
     RestoreLease,
     Resume,
@@ -147,6 +148,8 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             await _delete_claim(instance, uid, view, env)
         case DiscardClaim(instance, uid):
             await env.kube.delete("PersistentVolumeClaim", namespace, instance, uid=uid)
+        case ReplaceClaim(instance, uid):
+            await _replace_claim(instance, uid, view, env)
         case RestartPostgres(instance, in_place):
             await _restart(instance, view, env, in_place=in_place)
         case BeginSwitchover():
@@ -301,6 +304,19 @@ async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) ->
     with suppress(Conflict):
         await delete_claim(namespace, cluster, instance, uid, env)
     message = f"Volume {instance} deleted: the instance was removed and the cluster does not need its copy."
+    await env.recorder.record(view.resource, "VolumeDeleted", message, kind="Normal")
+
+
+async def _replace_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
+    """Delete a replica's claim, unless its next Pod would be rejected or the primary has changed since the plan."""
+    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    if Ref("Pod", instance) in view.existing:
+        await _dry_run_pod(instance, view, env)
+    lease, planned = await env.kube.get("Lease", namespace, cluster), view.facts.lease
+    if lease is None or planned is None or lease_codec.from_manifest(lease).state.holder != planned.holder:
+        raise Unavailable(f"the Lease {cluster} changed: the volume of {instance} is kept for now")
+    await delete_claim(namespace, cluster, instance, uid, env)
+    message = f"Volume {instance} deleted: spec.storage changed, and all other instances have caught up."
     await env.recorder.record(view.resource, "VolumeDeleted", message, kind="Normal")
 
 

@@ -20,6 +20,7 @@ from matriarch.decide.cluster.facts import (
     ReplicaFault,
     SavedState,
     Site,
+    StorageState,
     Stream,
     Switchover,
 )
@@ -236,6 +237,9 @@ def agent(answer: Object) -> Agent:
         stuck=str(answer.get("stuck") or "")[:512],
         free_bytes=disk.get("free_bytes") if disk.get("total_bytes") else None,
         total_bytes=disk.get("total_bytes") or None,
+        used_bytes=disk.get("used_bytes", disk.get("total_bytes", 0) - disk.get("free_bytes", 0)),
+        shared_disk=bool(disk.get("shared")),
+        logical_slots=frozenset(answer.get("logical_slots") or ()),
         archive=_archive(answer.get("archive")),
         claim=str(answer.get("claim_uid") or ""),
         closed_by=str(answer.get("closed_by") or ""),
@@ -277,6 +281,16 @@ def _known_lease(text: Any) -> LeaseState | None:
         return None
 
 
+def _storage_state(saved: Object) -> StorageState:
+    return StorageState(
+        size=int(quantity(saved.get("size", "0"))),
+        storage_class=saved.get("storageClassName"),
+        changing_class=bool(saved.get("changingClass")),
+        shrinking_from=int(quantity(saved.get("shrinkingFrom", "0"))),
+        temporary_instance=bool(saved.get("temporaryInstance")),
+    )
+
+
 def parse_saved_state(status: Object) -> SavedState:
     """Return the state that the previous reconcile saved in the status."""
     handled, last = status.get("handled") or {}, status.get("switchover") or {}
@@ -309,6 +323,7 @@ def parse_saved_state(status: Object) -> SavedState:
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
         updating_since=parse_time(rollout.get("beganAt")),
         holding_since=parse_time(rollout.get("holdingSince")),
+        storage=_storage_state(status["storage"]) if "storage" in status else None,
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
         hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))
         if hibernation

@@ -38,13 +38,13 @@ from matriarch.controller.cluster.objects.drift import (
 from matriarch.controller.cluster.spec import (
     desired_cluster,
     findings,
-    larger_volumes,
     parse,
     skips_library_check,
     source_conflicts,
     version_conflicts,
     volume_conflicts,
 )
+from matriarch.controller.cluster.temporary_instance import with_temporary_instance
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.database.libraries import cluster_preload
 from matriarch.controller.database.pooler import resets_sessions
@@ -52,6 +52,7 @@ from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.major_upgrade.data_version import data_version, recorded_version, with_version
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
+from matriarch.decide.cluster import volume_replacement
 from matriarch.decide.cluster.certificates import plan_certificates
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref
 from matriarch.decide.ha.lease_codec import from_manifest
@@ -164,6 +165,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     own = env.settings.postgres_images.get(defaults.version, image)
     preload, reset = await cluster_preload(cluster, env), await resets_sessions(cluster, env)
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own, preload, reset)
+    blueprint = with_temporary_instance(blueprint)
     refused += source_conflicts(blueprint)
     facts = ClusterSnapshot(
         desired=desired_cluster(blueprint),
@@ -188,7 +190,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     refused += volume_conflicts(blueprint, instances, upgraded=recorded_version(lease) is not None)
     view.architectures = await architecture.read_architectures(view, env)
     refused += [] if accepted else architecture.selector_conflicts(view)
-    advice = filter(None, (larger_volumes(blueprint, instances), architecture.mixed_advice(view)))
+    facts = replace(facts, instances=instances)
+    advice = filter(None, (volume_replacement.advice(facts), architecture.mixed_advice(view)))
     facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, *advice)))
     without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
     await plan_own_certificate(view, env)
@@ -197,7 +200,6 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     view.wanted = wanted
     view.facts = replace(
         facts,
-        instances=instances,
         lease=view.lease.state if view.lease is not None else None,
         lease_problem=problem,
         erasing=ERASING in annotations_of(lease),

@@ -35,7 +35,7 @@ from matriarch.controller.restore import client_access
 from matriarch.controller.sqlite.reconcile import reconcile_sqlite
 from matriarch.controller.topology.reconcile import reconcile_topology
 from matriarch.controller.writes import write_refused
-from matriarch.decide.cluster import hibernation, planned_steps, rollout, upgrade
+from matriarch.decide.cluster import hibernation, planned_steps, rollout, upgrade, volume_replacement
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.plan import decide
@@ -89,7 +89,7 @@ async def _reconcile(key: Key, env: Env) -> float | None:
         return None
     health.wake(env, resource)
     view.sync = await advance_sync(view, env)
-    if upgrade.unfinished(view.facts):
+    if upgrade.unfinished(view.facts) or volume_replacement.is_running(view.facts):
         windows = await read_windows(env.kube, key.namespace, key.name, holding_restarts=True)
         held_until = closed_until(windows, view.now)
         view.facts = replace(view.facts, restarts_held_until=held_until, has_restart_window=bool(windows))

@@ -94,6 +94,9 @@ def desired_cluster(b: Blueprint) -> DesiredCluster:
         restore=restore,
         storage_class=spec.storage.storage_class_name,
         hibernate=bool(spec.hibernate),
+        autoscales_storage=spec.autoscaling is not None and spec.autoscaling.storage is not None,
+        delayed=tuple(d.delays),
+        temporary=b.temporary_instance,
     )
 
 
@@ -175,21 +178,6 @@ def _split_store_advice(b: Blueprint, archive: str) -> str:
         f"WAL is archived in store {archive} and backups go to {first.name} by default, but point-in-time "
         f"recovery reads only one store. Set spec.backup.walArchive.store to {first.name} and take a physical "
         f"Backup, or set it to {archive} and name {archive} in the BackupSchedules of physical backups."
-    )
-
-
-def larger_volumes(b: Blueprint, instances: tuple[Instance, ...]) -> str:
-    """Return a warning if volumes are larger than the spec asks for. They remain usable.
-
-    This happens when a resource is recreated over volumes that had been expanded.
-    """
-    size = int(quantity(b.cluster.spec.storage.size))
-    larger = [i.name for i in instances if i.claim is not None and i.claim.bound and i.claim.requested > size]
-    if not larger:
-        return ""
-    return (
-        f"The volumes of {', '.join(larger)} are larger than spec.storage.size "
-        f"({b.cluster.spec.storage.size}) and cannot shrink: set spec.storage.size to their size."
     )
 
 

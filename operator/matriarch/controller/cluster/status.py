@@ -144,6 +144,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "instances": sum(i.pod is not None for i in mine),
         "readyInstances": sum(_is_pod_ready(i) for i in mine),
         "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),
+        "storage": _storage(memory),
         "awaitsVolumes": has_no_volumes(facts) or None,
         "architecture": cluster_architecture(view),
         "hibernation": _hibernation(memory),
@@ -184,6 +185,20 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
 
 def phase(verdict: Verdict) -> str:
     return "Ready" if verdict.standing is Readiness.READY and verdict.reason != "Hibernated" else verdict.reason
+
+
+def _storage(memory: SavedState) -> Object | None:
+    if (state := memory.storage) is None:
+        return None
+    return without_none(
+        {
+            "size": size_text(state.size),
+            "storageClassName": state.storage_class,
+            "changingClass": state.changing_class,  # also when false, so that the object is never empty
+            "shrinkingFrom": size_text(state.shrinking_from),
+            "temporaryInstance": state.temporary_instance or None,
+        }
+    )
 
 
 def _hibernation(memory: SavedState) -> Object | None:

@@ -167,6 +167,14 @@ class DiscardClaim:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplaceClaim:
+    """Delete a replica's PVC, so that the rollout re-clones it onto a new volume. All others have caught up."""
+
+    instance: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True)
 class RestartPostgres:
     """Ask an agent to restart PostgreSQL within its Pod."""
 
@@ -222,6 +230,7 @@ Action = (
     | DeletePod
     | DeleteClaim
     | DiscardClaim
+    | ReplaceClaim
     | RestartPostgres
     | BeginSwitchover
     | TakeOver

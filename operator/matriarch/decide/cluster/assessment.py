@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster import terminating_pvcs
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.instance.disk_space import how_to_add_space
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -110,9 +111,10 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
     ):
         detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
         return Verdict.working("VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}")
+    fix = how_to_add_space(shared_disk=holder.agent.shared_disk)
     message = (
         f"The volume of {holder.name} is full{free_space_note(holder)} and no replica has enough free space to take "
-        "over, so writes are stopped; reads continue. Raise spec.storage.size. To free up space instead, "
+        f"over, so writes are stopped; reads continue. {fix}. To free up space instead, "
         "begin a session with SET default_transaction_read_only = off and DROP or TRUNCATE what is not "
         "needed."
     )
@@ -249,8 +251,8 @@ def _unreachable(facts: ClusterSnapshot) -> Verdict:
     """Return the verdict when the primary's Pod is ready but the operator cannot reach any agent."""
     message = (
         f"The Pod of {facts.holder} is ready, so clients are most likely served, but the operator cannot "
-        "reach any instance on TCP 7443. Allow that traffic in the namespace's NetworkPolicies "
-        "(manifests/samples/network-policy.yaml)."
+        "reach any instance on TCP 7443. Unless a node has just restarted, allow that traffic in the namespace's "
+        "NetworkPolicies (manifests/samples/network-policy.yaml)."
     )
     return Verdict.working("AgentsUnreachable", message)
 

@@ -1,15 +1,17 @@
 """Choose the one step of a plan that takes a working instance away from clients.
 
 In order of urgency, the steps are: replacing Pods that could not start, switching over from a primary that is to be
-removed, a switchover that a user requested, and a rolling update. None starts while another is in progress.
+removed, a switchover that a user requested, a rolling update, and replacing a volume. None starts while another is in
+progress.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from datetime import datetime, timedelta
 
-from matriarch.decide.cluster import rollout, switchover, terminating_pvcs, upgrade
+from matriarch.decide.cluster import rollout, switchover, terminating_pvcs, upgrade, volume_replacement
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
 from matriarch.decide.verdict import Verdict
@@ -44,6 +46,9 @@ def one_disruption(
         return [], memory, note
     rolling_steps, rolling = rollout.step(facts, now)
     steps = upgrade.mark_upgrade_deletions(facts, rolling_steps)
+    if rolling is None:
+        steps, storage, rolling = volume_replacement.step(facts, now)
+        memory = replace(memory, storage=storage)
     for step in steps:
         if isinstance(step, BeginSwitchover):
             if switchover.too_soon(memory, now):

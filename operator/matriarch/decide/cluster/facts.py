@@ -50,6 +50,9 @@ class DesiredCluster:
     restore_name: str = ""
     storage_class: str | None = None  # None means the default class
     hibernate: bool = False
+    autoscales_storage: bool = False
+    delayed: tuple[str, ...] = ()
+    temporary: str = ""  # the one of `instances` that exists only while volumes are replaced
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +99,11 @@ class Claim:
     has_provisioner: bool = False  # Kubernetes has asked a provisioner for its volume
     storage_class: str = ""
     requested_class: str | None = None  # the spec's class when it was created, "" for the default; None if unknown
+
+    @property
+    def size(self) -> int:
+        """The size that the volume has, or is being expanded to."""
+        return max(self.requested, self.capacity or 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +196,9 @@ class Agent:
     refusal: str = ""  # why it does not vote or is not elected while it cannot hear the primary
     free_bytes: int | None = None
     total_bytes: int | None = None
+    used_bytes: int = 0
+    shared_disk: bool = False  # the volume is a directory, and `free_bytes` and `total_bytes` describe its disk
+    logical_slots: frozenset[str] = frozenset()  # the failover slots that are usable here
     archive: Archive | None = None
     claim: str = ""  # UID of the PVC that its Pod was created with
     closed_by: str = ""  # what it has disconnected all clients for
@@ -241,6 +252,17 @@ class Hibernation:
 
 
 @dataclass(frozen=True, slots=True)
+class StorageState:
+    """The `spec.storage` that was seen last, and the edits of it that `volume_replacement.py` has yet to finish."""
+
+    size: int  # 0 while the autoscaler chooses it
+    storage_class: str | None
+    changing_class: bool = False
+    shrinking_from: int = 0
+    temporary_instance: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class SavedState:
     """The state that is carried from one reconcile to the next. It is stored only in the status."""
 
@@ -259,6 +281,7 @@ class SavedState:
     holding_since: datetime | None = None  # set while other operations wait for a rollout or scale-down
     placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last reconcile
     hibernation: Hibernation | None = None
+    storage: StorageState | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ from matriarch.decide.cluster import (
     takeover_request,
     terminating_pvcs,
     upgrade,
+    volume_replacement,
 )
 from matriarch.decide.cluster.actions import (
     Action,
@@ -104,6 +105,8 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
         return _without_lease(facts, now)
     memory = switchover.update_saved_state(facts, now)
+    if not facts.refusals:
+        memory = replace(memory, storage=volume_replacement.record_edit(memory.storage, facts.desired))
     news = switchover.change_events(facts.memory, memory)
     if facts.suspended:  # checked before any blocker, because an invalid spec must not stop a running restore
         return _given_up(facts, memory, news) if facts.restore_problem else _suspended(facts, memory, news)
@@ -387,6 +390,8 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     larger: list[Action] = []  # last, so that a storage class without volume expansion does not block the rest
     # A user may have expanded the volumes by hand and filled them, and a clone has to fit.
     largest = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
+    if volume_replacement.allows_smaller_volume(facts):
+        largest = 0
     for i in facts.instances:
         if i.pod is not None and i.pod.finished and not i.pod.terminating:
             if not terminating_pvcs.must_keep_pod(facts, i):
@@ -400,11 +405,16 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
             claims.append(CreateClaim(i.name, largest if largest > facts.desired.storage else 0))
         elif i.claim.terminating:
             continue  # a new Pod would keep a PVC alive that a user has deleted
-        elif i.claim.bound and i.claim.requested < facts.desired.storage:
+        elif i.claim.bound and i.claim.requested < facts.desired.storage and _is_worth_growing(facts, i):
             larger.append(GrowClaim(i.name))
         if i.pod is None:
             pods.append(CreatePod(i.name))
     return [*claims, *pods, *larger]
+
+
+def _is_worth_growing(facts: ClusterSnapshot, i: Instance) -> bool:
+    """A volume that awaits its replacement grows only if it is short of space, since its class may not allow that."""
+    return not volume_replacement.is_outdated(facts, i) or (i.agent is not None and i.agent.volume != "ok")
 
 
 def _leaving(facts: ClusterSnapshot) -> list[Action]:

@@ -11,7 +11,14 @@ from datetime import datetime
 
 from matriarch.decide.backup import archive_health
 from matriarch.decide.cluster import rollout, upgrade
-from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeleteClaim, DeletePod, RestartPostgres
+from matriarch.decide.cluster.actions import (
+    Action,
+    BeginSwitchover,
+    DeleteClaim,
+    DeletePod,
+    ReplaceClaim,
+    RestartPostgres,
+)
 from matriarch.decide.cluster.assessment import not_committing, writes_stopped
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
 from matriarch.decide.operations.holder import BACKUP, ROLLOUT, SCALE_DOWN, Operation, find_holder, waiting_for
@@ -57,6 +64,7 @@ def _interrupted(facts: ClusterSnapshot, step: Action) -> str | None:
             BeginSwitchover(name, _, "rolling update" | "scale down")
             | DeletePod(name)
             | DeleteClaim(name)
+            | ReplaceClaim(name)
             | RestartPostgres(name)
         ):
             instance = facts.get(name)

@@ -28,7 +28,7 @@ def has_wrong_class(claim: Claim | None, pod: Pod | None, storage_class: str | N
 
 
 def diagnose(claim: Claim | None, pod: Pod | None, now: datetime) -> Verdict | None:
-    """Return a verdict if a new cluster's Pod waits for a PVC that no provisioner has taken up."""
+    """Return a verdict if a Pod waits for a PVC that no provisioner has taken up."""
     if claim is None or pod is None or not claim.unprovisioned or claim.has_provisioner or _UNBOUND not in pod.waiting:
         return None
     cause = (
@@ -38,7 +38,7 @@ def diagnose(claim: Claim | None, pod: Pod | None, now: datetime) -> Verdict | N
     )
     message = (
         f"No volume is provisioned: {cause}. Set spec.storage.storageClassName to a name from `kubectl get "
-        "storageclass`; it can change until a volume is bound."
+        "storageclass`. Existing volumes are kept meanwhile."
     )
     stalled = pod.created is not None and now - pod.created >= STALLED_AFTER
     return Verdict(Readiness.STALLED if stalled else Readiness.WORKING, "StorageClassUnavailable", message)

@@ -39,6 +39,8 @@ def keeps_replaced(lease: LeaseState, i: Instance) -> bool:
 
     If the cluster was ever restored in place, an agent that does not answer is assumed to have such data.
     """
+    if i.claim is not None and i.claim.unprovisioned and i.agent is None and not (i.pod and i.pod.node):
+        return False  # it never had a volume
     return bool(lease.replaced) and (i.agent is None or bool(i.agent.kept_data))
 
 

@@ -62,6 +62,8 @@ def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_c
         )
         ways = "set allowVolumeExpansion: true in the class"
     back = f"Set it back to {size_text(asked)}, or {ways}"
+    if facts.desired.autoscales_storage:
+        back = f"Remove spec.autoscaling.storage and keep the size at {size_text(asked)}, or {ways}"
     if asked >= facts.desired.storage:  # one volume already has the new size, and volumes cannot shrink
         back = f"{ways[0].upper()}{ways[1:]}, or delete the PVCs of the smaller replicas one at a time"
     message = (

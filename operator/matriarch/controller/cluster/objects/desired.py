@@ -46,6 +46,7 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
             _config_bootstrap(view),
             _published(view),
             closed_by=view.closed_by or (CLOSED_BY if view.hibernates else ""),
+            volume_bytes={i.name: i.claim.size if i.claim else view.facts.desired.storage for i in instances},
         ),
         *services(b),
         *slices(b, every),

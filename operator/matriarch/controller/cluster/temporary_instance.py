@@ -1,0 +1,25 @@
+"""Add the instance that holds an extra copy while volumes are replaced (`decide/cluster/volume_replacement.py`)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from matriarch.decide.cluster.volume_replacement import can_add_instance
+from matriarch.resources import names
+from matriarch.resources.blueprint import Blueprint
+
+
+def with_temporary_instance(b: Blueprint) -> Blueprint:
+    """Return the blueprint with one more instance if the status asks for it. The durability settings do not change.
+
+    The instance votes only if commits would otherwise wait while a replica is re-cloned. As a cascading replica it can
+    share a node with another instance, without that node holding two votes.
+    """
+    d, state = b.defaults, b.cluster.status.storage
+    electable = d.instances - len(d.delays) - len(d.cascading)
+    if state is None or not state.temporary_instance or not can_add_instance(d.instances, electable):
+        return b
+    name = names.instance(b.name, d.instances + 1)
+    votes = electable - 2 < max(d.sync.number, 1)
+    cascading = d.cascading if votes else {**d.cascading, name: ""}
+    return replace(b, defaults=replace(d, instances=d.instances + 1, cascading=cascading), temporary_instance=name)

@@ -1,0 +1,188 @@
+"""An edit of spec.storage replaces the volumes, and the cluster never has fewer complete copies than instances."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from matriarch.decide.cluster.actions import BeginSwitchover, CreateClaim, DiscardClaim, GrowClaim, ReplaceClaim
+from matriarch.decide.cluster.facts import Archive
+from matriarch.decide.cluster.plan import decide
+from matriarch.decide.cluster.volume_replacement import SCHEDULED_WITHIN
+from matriarch.decide.operations.holder import BACKUP, Operation
+from matriarch.decide.verdict import Readiness
+from tests.unit.support.cluster_world import SIZE, World, names, world
+
+UNBOUND = {"missing": "pod has unbound immediate PersistentVolumeClaims", "broken": ""}
+
+
+@dataclass
+class StorageWorld(World):
+    """Adds storage classes and the temporary instance. The classes in UNBOUND provide no volume."""
+
+    count: int = 3
+    default_class: str = "standard"
+    reports: dict[str, dict] = field(default_factory=dict)  # instance → overrides of its agent's status
+
+    def edit(self, **spec):
+        self.desired = replace(self.desired, **spec)
+
+    def facts(self):
+        extra = self.memory.storage is not None and self.memory.storage.temporary_instance
+        instances = names(self.count + extra)
+        nonvoting = instances[-1:] if extra and self.count > 2 else ()
+        self.edit(instances=instances, temporary=instances[-1] if extra else "", nonvoting=nonvoting)
+        return super().facts()
+
+    def agent(self, name):
+        agent = super().agent(name)
+        return agent and replace(agent, **{"streaming": self.up(name), **self.reports.get(name, {})})
+
+    def carry_out(self, action):
+        if isinstance(action, DiscardClaim):
+            assert action.instance not in self.members
+        if isinstance(action, ReplaceClaim):
+            assert action.instance != self.holder
+        super().carry_out(action)
+        if isinstance(action, CreateClaim):
+            wanted = self.desired.storage_class or ""
+            self.claims[action.instance] = replace(
+                self.claims[action.instance],
+                storage_class=wanted or self.default_class,
+                requested_class=wanted,
+                bound=wanted not in UNBOUND,
+                unprovisioned=wanted in UNBOUND,
+            )
+        if self.lease.opened:
+            assert sum(not self.claims[name].terminating for name in self.members) >= self.count
+
+    def agents(self):
+        for name, pod in self.pods.items():
+            if (waiting := UNBOUND.get(self.claims[name].storage_class)) is not None:
+                self.pods[name] = replace(pod, running=False, node="", waiting=waiting)
+        super().agents()
+
+    def volumes(self):
+        return [(claim.storage_class, claim.requested) for claim in self.claims.values()]
+
+    def done(self, kind):
+        return [action for action in self.log if isinstance(action, kind)]
+
+
+def running(count=3, **spec):
+    w = StorageWorld(world(count, **spec).desired, count=count)
+    assert w.settle().verdict.standing is Readiness.READY
+    w.log.clear()
+    return w
+
+
+@pytest.mark.parametrize("count", [2, 3, 5])
+@pytest.mark.parametrize(("name", "size"), [("fast", SIZE), ("fast", SIZE * 2), (None, SIZE // 2)])
+def test_each_volume_is_replaced_once_with_one_switchover(count, name, size):
+    w = running(count)
+    w.edit(storage_class=name, storage=size)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.volumes() == [(name or "standard", size)] * count
+    assert [len(w.done(kind)) for kind in (ReplaceClaim, BeginSwitchover, GrowClaim)] == [count, 1, 0]
+
+
+EDITS = st.tuples(
+    st.sampled_from([None, "fast", "slow", *UNBOUND]),
+    st.sampled_from([SIZE, SIZE // 2]),
+    st.integers(1, 25),
+    st.sets(st.integers(0, 25)),
+)
+
+
+@given(st.sampled_from([2, 3]), st.lists(EDITS, min_size=1, max_size=3), st.sampled_from([None, "fast"]))
+def test_further_edits_and_operator_restarts_end_in_the_last_spec(count, edits, last):
+    w = running(count)
+    for name, size, rounds, crashes in edits:
+        w.edit(storage_class=name, storage=size)
+        for n in range(rounds):
+            w.reconcile(stop_after=n % 3 if n in crashes else None)
+            w.tick()
+    w.edit(storage_class=last, storage=SIZE)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert w.volumes() == [(last or "standard", SIZE)] * count
+
+
+@pytest.mark.parametrize(
+    ("count", "edit", "report", "reason"),
+    [
+        (3, {"storage_class": "missing"}, {}, "StorageClassUnavailable"),
+        (3, {"storage_class": "broken"}, {}, "VolumeReplacementBlocked"),
+        (1, {"storage_class": "fast"}, {}, "VolumeReplacementBlocked"),
+        (9, {"storage_class": "fast"}, {}, "VolumeReplacementBlocked"),
+        (3, {"storage_class": "fast"}, {"kept_data": ("r1",)}, "VolumeReplacementBlocked"),
+        (3, {"storage_class": "fast"}, {"used_bytes": SIZE * 2, "shared_disk": True}, "VolumeReplacementBlocked"),
+        (3, {"storage": SIZE // 2}, {"used_bytes": SIZE * 45 // 100}, "VolumeReplacementBlocked"),
+    ],
+)
+def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, report, reason):
+    w = running(count)
+    before = dict(w.claims), dict(w.pods)
+    w.reports["orders-1"] = report
+    w.edit(**edit)
+    w.settle(10)
+    w.now += SCHEDULED_WITHIN
+    verdict = w.settle(2).verdict
+    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, reason)
+    w.edit(storage_class=None, storage=SIZE)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert (w.claims, w.pods) == before
+
+
+@pytest.mark.parametrize(
+    "reports",
+    [
+        {"orders-4": {"ready": False}},
+        {"orders-4": {"streaming": False}},
+        {"orders-4": {"lsn": 1 << 30}},
+        {"orders-4": {"volume": "low"}},
+        {"orders-1": {"archive": Archive(pending=3, oldest_pending=60)}},
+        {"orders-1": {"archive": Archive(), "logical_slots": frozenset({"cdc"})}},
+    ],
+)
+def test_old_volumes_stay_while_they_hold_more_than_the_new_ones(reports):
+    w, healthy = running(), {name: {"archive": Archive()} for name in names(3)}
+    w.reports = healthy | reports
+    w.edit(storage_class="fast", archives=True)
+    assert w.settle(30).verdict.reason == "ReplacingVolumes"
+    assert not w.done(ReplaceClaim)
+    w.reports = healthy
+    assert w.settle().verdict.standing is Readiness.READY
+
+
+def test_a_step_waits_for_a_backup_and_for_the_maintenance_window():
+    w = running()
+    w.edit(storage_class="fast")
+    for _ in range(30):
+        if ReplaceClaim not in map(type, decide(w.facts(), w.now).actions):
+            w.settle(1)
+    assert decide(w.facts(), w.now).actions
+    assert not decide(replace(w.facts(), restarts_held_until=w.now), w.now).actions
+    assert not decide(replace(w.facts(), operations=(Operation(BACKUP, "nightly"),)), w.now).actions
+
+
+@pytest.mark.parametrize("cause", ["upgrade", "default class", "default named", "expanded by hand", "autoscaling off"])
+def test_nothing_else_starts_a_replacement(cause):
+    w = running(autoscales_storage=cause == "autoscaling off")
+    match cause:
+        case "upgrade":  # the spec already differed, and the earlier release saved no state
+            w.edit(storage_class="fast", storage=SIZE // 2)
+            w.memory, w.image = replace(w.memory, storage=None), "v2"
+        case "default class":
+            w.claims["orders-3"] = replace(w.claims["orders-3"], storage_class="fast")
+            w.default_class = "fast"
+        case "default named":
+            w.edit(storage_class="standard")
+        case "expanded by hand":
+            w.claims["orders-2"] = replace(w.claims["orders-2"], requested=SIZE * 2)
+        case "autoscaling off":
+            w.edit(autoscales_storage=False, storage=SIZE // 2)
+    assert w.settle().verdict.standing is Readiness.READY
+    assert not w.done(CreateClaim | ReplaceClaim)
