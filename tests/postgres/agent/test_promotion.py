@@ -281,6 +281,34 @@ async def test_a_rewound_one_has_the_wal_in_which_its_checkpoint_began(box: Box)
     await _comes_back(one, two, promotion)
 
 
+async def test_the_source_removes_a_needed_segment_during_the_rewind(box: Box) -> None:
+    """pg_rewind has listed the segment and truncated the local file when it finds that the source's is gone."""
+    one = await box.primary()
+    two = await box.standby(2, one)
+    needed = await one.value("SELECT redo_wal_file FROM pg_control_checkpoint()")
+    for _ in range(2):
+        await one.sql("SELECT pg_logical_emit_message(true, 'x', 'x'), pg_switch_wal()")
+    await _dies_with_more(one, two)
+    promotion = await two.server.promotion.promote(2)
+    await two.server.slots.ensure_slots({one.slot: None})
+    await two.server.quorum.set_standby_names("")
+    await eventually(lambda: _may_begin(one, two), "its checkpoint is done")
+    await two.sql(
+        "ALTER FUNCTION pg_read_binary_file(text, bigint, bigint, bool) RENAME TO read_file", database="postgres"
+    )
+    await two.sql(
+        f"""
+        CREATE FUNCTION pg_catalog.pg_read_binary_file(text, bigint, bigint, bool) RETURNS bytea
+        RETURN CASE WHEN $1 <> 'pg_wal/{needed}' THEN read_file($1, $2, $3, $4) END
+    """,
+        database="postgres",
+    )
+    assert (await one.server.cloning.rewind(one.upstream(two))).done
+    (two.paths.pgdata / "pg_wal" / needed).unlink()
+    await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line, timeout=30)
+    await streaming(two, one)
+
+
 async def _long_checkpoint(one: Member) -> int:
     """One that lasts for more than a WAL file, and where it began."""
     (checkpointer,) = one.children("checkpointer")

@@ -13,6 +13,8 @@ import asyncio
 import logging
 import os
 import re
+import shutil
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -25,6 +27,7 @@ from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.waldump import WalDump
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.files import fsync
 from matriarch.postgres.conninfo import CLONE_ROLE, REWIND_ROLE, Upstream, tool_conninfo
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_start
 from matriarch.postgres.source_conninfo import source_tool_conninfo
@@ -32,11 +35,12 @@ from matriarch.postgres.source_conninfo import source_tool_conninfo
 log = logging.getLogger(__name__)
 
 STATUS = "archive_status"
+_COPY_SECONDS = 20.0
 _BEGINS_WITH = re.compile(r"^START WAL LOCATION: \S+ \(file ([0-9A-F]{24})\)", re.MULTILINE)
 
 
 def preserve_wal(pg_wal: Path, folder: Path) -> frozenset[str]:
-    """Hard-link every WAL segment into `folder`, and return the names of those not yet archived.
+    """Save every WAL segment in `folder`, and return the names of those not yet archived.
 
     `folder` must be on the same volume. If the file system has no hard links, no segments are saved, which is enough
     for most rewinds.
@@ -46,17 +50,37 @@ def preserve_wal(pg_wal: Path, folder: Path) -> frozenset[str]:
     try:
         for name in _segments(pg_wal):
             os.link(pg_wal / name, folder / name)
+        _replace_links_with_copies(folder)
     except OSError as e:
         log.warning("cannot preserve WAL segments for the rewind: %s", e)
     return frozenset(name for name in _segments(pg_wal) if _awaits_archiving(pg_wal, name))
+
+
+def _replace_links_with_copies(folder: Path) -> None:
+    """Copy the written segments, oldest first, within a time limit and a third of the free space.
+
+    pg_rewind truncates a file that the source also has before it fetches it, and with it every link. If a checkpoint on
+    the source removes that segment meanwhile, only a copy still has the WAL.
+    """
+    deadline, copy = time.monotonic() + _COPY_SECONDS, folder / "copy"
+    written = [name for name in sorted(_segments(folder)) if _is_written(folder / name)]
+    for name in written[: shutil.disk_usage(folder).free // 3 // SEGMENT_SIZE]:
+        if time.monotonic() > deadline:
+            return
+        shutil.copy(folder / name, copy)
+        copy.replace(folder / name)
+
+
+def _is_written(segment: Path) -> bool:
+    start = segment_start(segment.name)
+    return wal_files.page_address(segment, start) == start
 
 
 def _awaits_archiving(pg_wal: Path, name: str) -> bool:
     """A crash during a segment switch leaves a segment without any mark. A recycled file has none either."""
     if (pg_wal / STATUS / f"{name}.ready").exists():
         return True
-    start = segment_start(name)
-    return not (pg_wal / STATUS / f"{name}.done").exists() and wal_files.page_address(pg_wal / name, start) == start
+    return not (pg_wal / STATUS / f"{name}.done").exists() and _is_written(pg_wal / name)
 
 
 def restore_preserved_wal(pgdata: Path, folder: Path, waiting: frozenset[str] = frozenset()) -> tuple[str, ...]:
@@ -77,6 +101,7 @@ def restore_preserved_wal(pgdata: Path, folder: Path, waiting: frozenset[str] = 
         if end > left_at.get(int(name[:8], 16), 0):
             continue
         if name not in present and (0 < first < end or name in waiting):
+            fsync(folder / name)
             os.link(folder / name, pg_wal / name)
             missing.append(name)
         if name in waiting:
