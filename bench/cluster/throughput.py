@@ -5,7 +5,7 @@
 Plain PostgreSQL has the same image, nodes, requests, volumes, settings and two standbys of which one must have every
 commit on disk. The same client pod runs pgbench against both in turn, in pairs whose order alternates; each pair gives
 one ratio, and the median of the ratios counts: what else happens on the machine meets both halves of a pair alike. Then
-nothing runs, and the memory (Pss) and the processor time of the agent, its heartbeat and the supervisor are taken.
+nothing runs, and the memory (Pss) and the processor time of all Matriarch processes in each Pod are taken.
 Progress goes to stderr. The last line of stdout is one JSON object; `error` in it says what ended the pairs early.
 """
 
@@ -81,8 +81,8 @@ def usage(pid: int, proc: Path = Path("/proc")) -> Usage:
 
 
 def companions(processes: Sequence[Process]) -> list[Process]:
-    """What runs beside PostgreSQL in a database pod: supervisor, heartbeat, agent."""
-    return [p for p in processes if "matriarch.agent" in p.command and p.name != "postgres"]
+    """Return Matriarch's processes in a database Pod: supervisor, heartbeat, agent, archiver and monitor."""
+    return [p for p in processes if "matriarch." in p.command and p.name != "postgres"]
 
 
 def idle(cluster: Cluster, seconds: float) -> dict[str, dict[str, float]]:

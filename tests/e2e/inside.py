@@ -97,7 +97,8 @@ def wait_condition(
 
 def wait_archived(cluster: Cluster, *, timeout: float = 240, poll: float = 1.0) -> None:
     """Until all that is committed now is in the archive. Any LSN that is new in the status may be older than that."""
-    written = parse_lsn(str(cluster.database().value("SELECT pg_current_wal_lsn()::text")))
+    # This is a write, without which an idle cluster would keep its segment open.
+    written = parse_lsn(str(cluster.database().value("SELECT pg_logical_emit_message(true, 'test', '')::text")))
 
     def stored() -> bool | None:
         told = (cluster.status().get("walArchive") or {}).get("lastLsn")

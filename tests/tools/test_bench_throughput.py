@@ -49,7 +49,9 @@ def test_a_process_own_usage(tmp_path: Path) -> None:
 
 def test_what_runs_beside_postgresql() -> None:
     beside = [Process(1, 1, 0, "python", "python -m matriarch.agent.supervisor"),
-              Process(2, 2, 1, "python", "/usr/bin/python3 -m matriarch.agent.main")]  # fmt: skip
+              Process(2, 2, 1, "python", "/usr/bin/python3 -m matriarch.agent.main"),
+              Process(5, 5, 2, "python", "python -m matriarch.archive.main"),
+              Process(6, 6, 2, "python", "python -m matriarch.monitor")]  # fmt: skip
     other = [Process(3, 3, 1, "postgres", "postgres: orders-1: matriarch.agent"), Process(4, 1, 0, "pause", "/pause")]
     assert companions([*other, *beside]) == beside
 

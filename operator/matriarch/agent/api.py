@@ -213,7 +213,7 @@ class Api:
         """Switch to a new WAL segment, for a point-in-time recovery to a very recent target.
 
         Every transaction committed before `at` precedes `lsn`. That WAL is archived immediately instead of within
-        `archive_timeout`.
+        a minute.
         """
         instance = self._instance
         if not instance.is_holder:

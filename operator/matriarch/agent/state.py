@@ -142,6 +142,7 @@ class StandbyState:
     diagnosis: dict[str, Any] | None = None  # the current diagnosis of replica repair, for the status
     stalled_since: datetime | None = None  # no WAL since then (`decide/instance/replication_stall.py`)
     frozen_since: int = 0  # accepts no connections since then (`decide/instance/frozen.py`)
+    source_idle_until: float = 0.0  # Unix time up to which the followed archive has no further writes
 
 
 @dataclass(slots=True)

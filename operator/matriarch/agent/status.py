@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from matriarch.agent.clock import SECOND, boottime
@@ -32,6 +33,11 @@ async def _server_state(instance: Instance) -> tuple[ServerStatus | None, list[W
     if last is None or not is_recent or instance.postgres.stopping or not instance.accepts_clients:
         return None, []
     return (last, queries.last_senders) if last.in_recovery == (instance.server_role == "standby") else (None, [])
+
+
+def _lag_seconds(instance: Instance, status: ServerStatus) -> float:
+    """An idle source archives no commits, so there the age of the last one overstates the lag."""
+    return min(status.lag_seconds or 0.0, max(0.0, time.time() - instance.standby.source_idle_until))
 
 
 async def instance_status(instance: Instance) -> dict[str, Any]:
@@ -67,7 +73,7 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "received_lsn": format_lsn((status.received_lsn or 0) if status else 0),
         "replayed_lsn": format_lsn(replayed or lsn),
         "lag_bytes": max(0, lsn - replayed) if role == "replica" else 0,
-        "lag_seconds": (status.lag_seconds or 0.0) if status and role == "replica" else 0.0,
+        "lag_seconds": _lag_seconds(instance, status) if status and role == "replica" else 0.0,
         "api_away": instance.leases.api_unavailable,
         "epoch": lease.epoch if lease else 0,
         "holder": holder.instance if holder else "",

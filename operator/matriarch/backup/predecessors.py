@@ -100,7 +100,11 @@ def _read_folder(job: Job, name: str, summary: FolderSummary) -> _Contents:
     with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError):
         uids.add(json.loads(store.get(OWNER) or b"")["cluster"]["uid"])
     # Retention and key rotation also write to a folder, so only backups and WAL show when its cluster last ran.
-    writes = [summary.last_segment_at, *(parse_timestamp(manifest.body.finished) for manifest in catalog.manifests)]
+    writes = [
+        summary.last_segment_at,
+        summary.idle_record_at,
+        *(parse_timestamp(manifest.body.finished) for manifest in catalog.manifests),
+    ]
     folder = Folder(
         name=name,
         cluster_uids=frozenset(filter(None, uids)),
@@ -147,6 +151,7 @@ def _without_bad_backups(
         archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier))
         if isinstance(way := route(base_of(chosen.body), archive, LATEST, torn=True), Route):
             later = [m for m in later if not way.holds(_data_end(m), archive)]
+            later = [m for m in later if way.idle is None or _data_time(m) > timestamp(way.idle.until)]
             until = max(until, timestamp(way.until))
     if not later:
         return replace(candidate, backup=chosen.body.id)

@@ -128,6 +128,7 @@ class RecoverResult:
     backup_architecture: str | None = field(default=None, metadata=LEFT_OUT)
     closed_by_import: str = field(default="", metadata=LEFT_OUT)  # the names of such databases
     not_restored: str = field(default="", metadata=LEFT_OUT)  # a warning about later writes in the store
+    idle_until: str | None = field(default=None, metadata=LEFT_OUT)  # the source had no unarchived write before then
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from matriarch.common.errors import MatriarchError
+from matriarch.common.heap import release_free_memory, share_one_heap
 from matriarch.common.logs import configure_logging
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.analysis import SUBJECTS, run_analysis
 from matriarch.monitor.engine import Engine, open_engine
 from matriarch.monitor.http import HttpServer
-from matriarch.monitor.memory import release_free_memory, share_one_heap
 from matriarch.monitor.peers import PeerHistory
 from matriarch.monitor.routes import Routes
 from matriarch.monitor.settings import Settings

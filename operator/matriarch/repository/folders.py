@@ -23,6 +23,7 @@ class FolderSummary:
     last_manifest: str = ""
     last_segment: str = ""
     last_segment_at: datetime | None = None
+    idle_record_at: datetime | None = None
 
     def add(self, key: str, entry: Entry) -> None:
         """Count an object. `key` is relative to the folder."""
@@ -31,6 +32,8 @@ class FolderSummary:
         if key.startswith("manifests/"):
             self.backups += 1
             self.last_manifest = max(self.last_manifest, key)
+        elif key.startswith("idle/"):
+            self.idle_record_at = entry.modified
         elif (segment := _SEGMENT.fullmatch(key)) and segment[1] > self.last_segment:
             self.last_segment, self.last_segment_at = segment[1], entry.modified
 

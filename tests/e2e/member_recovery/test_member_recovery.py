@@ -45,7 +45,7 @@ def back_up(cluster):
 
 def wait_until_archived(member):
     database = member.database()
-    segment = database.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
     query = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
     wait(f"{segment} in the archive", lambda: database.value(query) or None, timeout=TIMEOUT, poll=1)
 

@@ -180,7 +180,7 @@ def failover(shop):
 
 def loss_of_the_namespace(shop):
     database = shop.cluster.database()
-    last_segment = database.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    last_segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
     archived = "SELECT last_archived_wal >= $1 FROM pg_stat_archiver"
     wait("the last write in the archive", lambda: database.value(archived, last_segment), timeout=TIMEOUT, poll=2)
     shop.kubectl.delete("namespace", shop.namespace, timeout=TIMEOUT)

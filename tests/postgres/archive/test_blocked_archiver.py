@@ -153,24 +153,6 @@ async def test_switching_it_off_lets_the_wal_go_before_the_restart(box: Box) -> 
     assert await one.value("SHOW archive_mode") == "off"
 
 
-async def test_the_time_limit_switches_what_was_written_and_nothing_else(box: Box) -> None:
-    """RPO: what is written on a quiet database is finished within the limit; a database that is idle makes no WAL."""
-    one = await box.primary(archive="on")
-    assert await one.value("SHOW archive_timeout") == "45s"
-    pid = one.server.postmaster()
-    assert pid is not None
-    os.kill(pid, signal.SIGHUP)  # as the agent does after each start, see agent/volume/archiving.py
-    await one.sql("CREATE TABLE t (i int)")
-    before = await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
-    async with asyncio.timeout(60):
-        while await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before:  # noqa: ASYNC110 - a server
-            await asyncio.sleep(0.5)
-    count = len(ready(one))
-    assert count >= 1
-    await asyncio.sleep(50)
-    assert len(ready(one)) <= count + 1  # the checkpoint's own records at most
-
-
 async def test_a_segment_is_ended_once(box: Box) -> None:
     """For a restore to a moment ago: what was committed lies before the LSN, in a file that can be stored."""
     one = await box.primary(archive="on")

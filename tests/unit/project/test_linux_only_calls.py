@@ -20,6 +20,7 @@ LINUX_PROGRAMS = {"flock", "ionice", "nproc", "setpriv", "setsid", "sha256sum", 
 
 # The uses whose fallback the check cannot see.
 REVIEWED = {
+    ("common.heap", "ctypes.CDLL"): "glibc's functions are called only if they exist",
     ("common.architecture", "/proc"): "OSError selects the architecture of the process",
     ("backup.postgresql.drill.account", "/proc"): "without it, the server keeps this process's user",
     ("backup.postgresql.logical.native", "ctypes.CDLL"): "without our library, NumPy does the work",

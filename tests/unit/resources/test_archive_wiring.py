@@ -125,7 +125,7 @@ def test_a_cluster_that_asks() -> None:
     )
     values = settings("on")
     assert (values["archive_mode"], values["archive_command"]) == ("always", "/usr/local/bin/matriarch-wal push %p %f")
-    assert 0 < int(values["archive_timeout"].removesuffix("s")) < 60
+    assert values["archive_timeout"] == "20min"
     spec = pod(b, "orders-1", "claim")["spec"]
     volumes = {v["name"]: v["projected"]["sources"] for v in spec["volumes"] if "projected" in v}
     mounts = {m["name"]: m["mountPath"] for m in spec["containers"][0]["volumeMounts"]}

@@ -45,7 +45,7 @@ ASK_EVERY = 5 * SECOND
 GONE_AFTER = 300 * SECOND
 """A source that responds but sends no WAL for this long has probably removed the WAL that is needed."""
 ARCHIVE_IDLE_LIMIT = 600 * SECOND
-"""An archive that delivers no WAL for this long no longer counts as a source."""
+"""An archive that delivers neither WAL nor an idle record for this long no longer counts as a source."""
 STUCK_AFTER = 60 * SECOND
 """A new timeline in the archive that PostgreSQL has not entered after this long is one it rejects (see `attach`)."""
 RESTART_EVERY = 60 * SECOND
@@ -427,14 +427,17 @@ class SourceFollower:
     # --- status -------------------------------------------------------------------------------------------------
 
     def _report(self, status: ServerStatus, *, streaming: bool, replays: bool) -> None:
-        if streaming or status.replayed_lsn != self._last_arrival[0]:
+        standby, report = self._instance.standby, self.archive.last_report
+        idle_until = (report.idle_until if report is not None else None) or 0.0
+        if streaming or status.replayed_lsn != self._last_arrival[0] or idle_until > standby.source_idle_until:
+            standby.source_idle_until = max(idle_until, standby.source_idle_until)
             self._last_arrival = (status.replayed_lsn, boottime())
         problem = "" if streaming else self._server_error if replays else self._error
         if replays and boottime() - self._last_arrival[1] > ARCHIVE_IDLE_LIMIT:
             replays = False
             problem = (
-                f"the archive has had no new WAL for {ARCHIVE_IDLE_LIMIT // SECOND // 60} minutes, although a running "
-                "source always writes WAL: check whether the source still archives there, or has moved to "
+                f"the archive has had no new WAL for {ARCHIVE_IDLE_LIMIT // SECOND // 60} minutes, and no record "
+                "that the source is idle: check whether the source still archives there, or has moved to "
                 "another folder after a Restore"
             )
         self._instance.report.site |= {

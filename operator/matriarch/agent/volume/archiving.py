@@ -19,8 +19,9 @@ from typing import Any
 from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.ticks import sleep_aligned
+from matriarch.agent.volume.segment_switches import SegmentSwitches
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, KEY_FOLDER, SOCKET, STORE_FOLDER, ArchiveConfig
-from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.postgres.lsn import segment_name
 from matriarch.postgres.timeline import WalPosition
@@ -46,7 +47,6 @@ RESTART_DELAY = 3.0
 It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
 that both may share.
 """
-FIRST_SWITCH = 5.0  # seconds after a promotion; clients reconnect first
 WARNED_AFTER = 300.0  # seconds
 LAST_WORDS = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
 _LINE = 1 << 16
@@ -61,7 +61,7 @@ class ArchiverProcess:
         self._running_settings: ArchiveSettings | None = None
         self._reloaded_pid: int | None = None
         self._stored_last = ""  # the token of the demotion whose last segment has been archived
-        self._standby_at: float | None = None  # when this member last was a standby, until its first segment switch
+        self._switches = SegmentSwitches(instance)
 
     async def run(self) -> None:
         """Keep the archiver running and poll its status, until cancelled."""
@@ -94,7 +94,7 @@ class ArchiverProcess:
                     log.debug("cannot get the archiver's status: %s", error)
             if settings is not None:
                 self._wake_checkpointer()
-                await self._switch_after_promotion()
+                await self._switches.poll()
             await sleep_aligned(pause)
 
     def _warn(self) -> None:
@@ -123,21 +123,6 @@ class ArchiverProcess:
     def _flushed(self) -> WalPosition | None:
         status = self._instance.postgres.status
         return status.position if status is not None and self._instance.server_role in ("primary", "standby") else None
-
-    async def _switch_after_promotion(self) -> None:
-        """Finish the first segment of a new timeline early.
-
-        A promotion restarts `archive_timeout`, so in a series of failovers neither the archive nor the reported
-        recovery window would advance.
-        """
-        instance, now = self._instance, time.monotonic()
-        if instance.server_role == "standby":
-            self._standby_at = now
-        elif self._standby_at is not None and now - self._standby_at > FIRST_SWITCH and instance.gate.state == "open":
-            with contextlib.suppress(MatriarchError):
-                if not instance.volume.space.writes_stopped:
-                    await instance.server.quorum.end_segment()
-                self._standby_at = None
 
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""

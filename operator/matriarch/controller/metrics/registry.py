@@ -49,7 +49,7 @@ HELP: Mapping[str, str] = {
     "matriarch_backup_store_lost": "1 if a store has lost backups or WAL.",
     "matriarch_backup_unhealthy": "1 if the condition BackupHealthy is False.",
     "matriarch_wal_archive_failing": "1 if the condition ArchivingWal is not True.",
-    "matriarch_wal_archive_last_stored_timestamp_seconds": "Unix time at which the newest WAL file was archived.",
+    "matriarch_wal_archive_last_stored_timestamp_seconds": "Unix time of the newest archived WAL file or idle record.",
     "matriarch_wal_archive_oldest_pending_seconds": "Time for which the oldest pending WAL file has waited.",
     "matriarch_wal_archive_pending_files": "Completed WAL files that are not archived yet.",
     "matriarch_wal_archive_gap": "1 if the WAL archive has a gap and no physical backup was taken after it.",

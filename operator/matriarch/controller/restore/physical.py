@@ -216,6 +216,6 @@ def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str,
     if kind in ("time", "lsn", "xid", "name"):
         status["rpoSeconds"] = 0
     elif kind == "latest":
-        newest = datetime.fromisoformat(report.last_commit or report.archived_until)
+        newest = datetime.fromisoformat(max(report.idle_until or "", report.last_commit or report.archived_until))
         status["rpoSeconds"] = max(0, round((created - newest).total_seconds()))
     return status

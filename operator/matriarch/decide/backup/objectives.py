@@ -13,7 +13,7 @@ from typing import Literal
 ARCHIVE_DELAY = 60
 """The most that a working archive lags behind.
 
-PostgreSQL closes a segment 45 s after a write, and the segment is then stored. See docs/backup/backups.md.
+The agent closes a segment within 45 s of a write, and the segment is then stored. See docs/backup/backups.md.
 """
 
 

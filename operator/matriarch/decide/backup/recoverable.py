@@ -18,7 +18,7 @@ from typing import Any
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.recovery_window import merge_periods
 from matriarch.decide.restore.wal_gaps import WalGap
-from matriarch.postgres.lsn import parse_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 Status = Mapping[str, Any]
 
@@ -60,7 +60,8 @@ def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWa
         periods += [(b["finishedAt"], previous["until"]) for b in backups if b["finishedAt"] >= previous["since"]]
     if wal is not None and wal.place == bases["place"] and wal.until is not None:
         until = rfc3339(datetime.fromtimestamp(wal.until, UTC))
-        periods += [(b["finishedAt"], until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < wal.end]
+        open_end = wal.end + SEGMENT_SIZE  # A backup of an idle cluster's replica ends in the open segment.
+        periods += [(b["finishedAt"], until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < open_end]
     if not (periods := [(since, until) for since, until in periods if since <= until]):
         return None
     since, until = max(sorted(periods), key=lambda period: period[1])

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal
 
-from matriarch.decide.restore.recovery_window import BaseBackup, begin_of, leads, reach, timeline_at
+from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, begin_of, leads, reach, timeline_at
 from matriarch.decide.restore.wal_gaps import SETTLED
 from matriarch.decide.verdict import Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
@@ -72,6 +72,7 @@ class Archive:
     histories: Mapping[int, tuple[Switch, ...]]
     segments: Mapping[tuple[int, int], datetime]
     unread: Mapping[int, Verdict] = field(default_factory=dict)
+    idle: IdleRecord | None = None
 
     def hides(self, made: BaseBackup) -> Verdict | None:
         """Return the error of an unreadable history file that recovery from `made` may need, or None.
@@ -99,13 +100,21 @@ class Route:
     """The timeline that a recovery follows, and how far it can get.
 
     `end` is the LSN after the last byte that is available without a gap, and `until` is when that byte was stored.
-    `lacks` names the segment that is missing at `end`, if later segments of the timeline exist.
+    `lacks` names the segment that is missing at `end`, if later segments of the timeline exist. If the source
+    was idle after `end`, `idle` is set and `until` includes that period.
     """
 
     timeline: int
     end: int
     until: datetime
     lacks: str = ""
+    idle: IdleRecord | None = None
+
+    def is_complete_at(self, target: Target) -> bool:
+        """Return whether the idle record shows that no write before a time target lies after `end`."""
+        if self.idle is None or target.kind != "time":
+            return False
+        return datetime.fromisoformat(target.value) <= self.idle.until
 
     def holds(self, written: Written, archive: Archive) -> bool:
         """Return whether the route includes all WAL up to `written`. A history that forked earlier does not."""
@@ -143,6 +152,8 @@ def route(
     behind = [stored for (t, n), stored in segments.items() if t == timeline and n >= number]
     lacks = segment_name(timeline_at(begin_of(made, line), number), far.last) if behind else ""
     found = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks)
+    if archive.idle is not None and lost is None and archive.idle.continues(timeline, far.last):
+        found = replace(found, until=max(found.until, archive.idle.until), idle=archive.idle)
     torn = torn and bool(behind) and min(behind) >= max(segments.values()) - SETTLED
     if written is not None and target.kind == "time" and found.holds(written, archive):
         found = replace(found, until=max(found.until, datetime.fromisoformat(target.value)))

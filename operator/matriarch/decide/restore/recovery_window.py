@@ -37,6 +37,18 @@ class Segment:
     """When the store received it. Every commit in it is older."""
 
 
+@dataclass(frozen=True, slots=True)
+class IdleRecord:
+    """The primary's statement that its open `segment`, which is not archived, had no writes up to `until`."""
+
+    segment: str
+    until: datetime
+
+    def continues(self, timeline: int, end: int) -> bool:
+        """Return whether WAL that ends at this position has all writes up to `until`."""
+        return self.segment == segment_name(timeline, end)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryRange:
     """The valid recovery targets on `timeline`, from the consistent point `first` to `last`."""

@@ -101,8 +101,8 @@ to `on` without a restart.
 """
 
 # `archive_mode` is `always` so that a replica keeps each completed segment until it is archived, and the archive has no
-# gap after a failover. `archive_timeout` bounds the data lost with a whole cluster to under a minute, including the
-# upload.
+# gap after a failover. `archive_timeout` matters only on an idle cluster, because the agent closes a segment with
+# writes much earlier (`agent/volume/segment_switches.py`).
 #
 # The command is `/bin/true` because an empty one would retain WAL until the volume is full. That would happen in mode
 # `ready`, and between disabling archiving and the restart that turns `archive_mode` off.
@@ -110,7 +110,7 @@ _ARCHIVE: Mapping[Archive, Mapping[str, str]] = {
     "on": {
         "archive_mode": "always",
         "archive_command": "/usr/local/bin/matriarch-wal push %p %f",
-        "archive_timeout": "45s",
+        "archive_timeout": "20min",
     },
     "ready": {"archive_mode": "always", "archive_command": "/bin/true", "archive_timeout": "0"},
     "off": {"archive_mode": "off", "archive_command": "/bin/true", "archive_timeout": "0"},

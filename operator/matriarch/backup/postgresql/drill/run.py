@@ -113,14 +113,14 @@ async def _drill(
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
             replayed = await replay_plan(source, plan, place, ahead=_PREFETCH)
-        newest = replayed.newest
+        newest, idle = replayed.newest, wal.idle if wal is not None else None
         lsn, timeline = format_lsn(replayed.end), replayed.timeline
         clock.step("Comparing")
         await place.preload_installed()
         await adopt_icu_version(place.server)  # as a restored cluster does; pg_amcheck would otherwise report damage
         held = await checks.count_contents(place)
     else:
-        newest, lsn, timeline = None, None, None
+        newest, idle, lsn, timeline = None, None, None, None
         held = await _load(place, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
@@ -137,6 +137,7 @@ async def _drill(
     # The backup holds everything committed before it began. Later commits come from the WAL.
     made = names.parse_timestamp(opened.body.started)
     newest = max(newest or made, made)
+    complete_until = max(newest, idle.until) if idle is not None else newest
     download, replay, checking = clock.parts()
     return DrillResult(
         backup_id=opened.body.id,
@@ -150,7 +151,7 @@ async def _drill(
         tables=held.tables,
         queries=len(task.queries),
         newest_transaction=timestamp(newest),
-        age=round(max((began - newest).total_seconds(), 0.0), 3),
+        age=round(max((began - complete_until).total_seconds(), 0.0), 3),
         lsn=lsn,
         timeline=timeline,
     )

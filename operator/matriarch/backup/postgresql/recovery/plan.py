@@ -121,6 +121,8 @@ def plan_recovery(
     if may_end_early := moment.kind == "latest" and not holds:
         choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
     whole = known.lsn if known is not None and holds and moment.kind == "time" else None
+    if whole is None and way.is_complete_at(target):
+        whole = way.end
     return RecoveryPlan(opened, target, archive, way, choice, whole, may_end_early)
 
 
@@ -171,7 +173,7 @@ def early_end_message(found: Route, made: BaseBackup) -> str:
             f"{found.lacks} is not in the archive, so later WAL cannot be replayed: the latest restorable "
             f"point is {format_lsn(found.end)}, archived at {found.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
         )
-    if found.end > made.stop:
+    if found.end > made.stop or found.idle is not None:
         return ""
     return (
         "No archived WAL follows this backup, so the latest restorable point is the end of the backup, "

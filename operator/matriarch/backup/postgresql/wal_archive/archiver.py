@@ -16,6 +16,7 @@ timeline ended. They are acknowledged without an upload, the latter once the nex
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import logging
 import time
@@ -26,15 +27,18 @@ from typing import Literal, TypeVar
 
 from matriarch.backup.postgresql.wal_archive import plan
 from matriarch.backup.postgresql.wal_archive.gap_filler import fill_gaps
-from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
+from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
 from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.backup.postgresql.wal_archive.point_records import name_of
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
-from matriarch.backup.postgresql.wal_archive.segment import zero_after_record
+from matriarch.backup.postgresql.wal_archive.segment import idle_until, zero_after_record
 from matriarch.backup.postgresql.wal_archive.wal_directory import FileId, WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.heap import release_free_memory
 from matriarch.common.jsonclass import decode
+from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.locate_spec import PointRecord, unpack
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import WalPosition, history_file
@@ -49,6 +53,7 @@ NEVER_COMES = 300.0
 CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
 COMPARE_EVERY = 30.0  # Seconds between comparisons of pg_wal with the store.
 LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
+IDLE_AFTER = 36.0  # Seconds between idle records. The agent closes the segment if none is stored within 45 s.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
 _FILE_FAULTS = frozenset(
@@ -119,7 +124,38 @@ class Archiver:
 
     async def run(self) -> None:
         """Archive WAL until cancelled."""
-        await asyncio.gather(self._archive_ready_files(), self._fill_gaps())
+        await asyncio.gather(self._archive_ready_files(), self._fill_gaps(), self._record_idle_periods())
+
+    async def _record_idle_periods(self) -> None:
+        """Advance `complete_until` while the open segment has no writes. See `idle_record.py`."""
+        checked = 0.0
+        while True:
+            await asyncio.sleep(LOOK_EVERY)
+            since, now = self._complete_until, time.time()
+            if not self.leads or since is None or now - max(since, checked) < IDLE_AFTER:
+                continue
+            checked = now
+            try:
+                until = await self._in_thread(self._store_idle_record)
+            except (MatriarchError, OSError) as error:
+                log.warning("cannot store the idle record, so a segment is archived instead: %s", error)
+                continue
+            if until is not None and until > since and self._complete_until == since:
+                self._complete_until, self._last_at = until, time.time()
+
+    def _store_idle_record(self) -> float | None:
+        """Return the time in the new record, or None if there may be writes that are not archived."""
+        repository, last, flushed = self._repository, self._last, self.flushed
+        if repository is None or last is None or flushed is None or self._folder.ready():
+            return None
+        (current,) = following(last, 1)
+        if flushed.timeline != current.timeline or not current.start < flushed.lsn < current.end:
+            return None
+        if (until := idle_until(current, self._folder.read_beginning(current, flushed.lsn - current.start))) is None:
+            return None
+        self._folder.own_system()
+        write_idle_record(repository, IdleRecord(current.text, until))
+        return until.timestamp()
 
     async def _fill_gaps(self) -> None:
         """Compare pg_wal with the store regularly, and at once on a new timeline."""
@@ -149,7 +185,14 @@ class Archiver:
                 async with asyncio.timeout(LOOK_EVERY):
                     await self._wake.wait()
             except TimeoutError:
-                pass
+                await self._release_memory()
+
+    async def _release_memory(self) -> None:
+        if self._state.running:
+            return
+        if self._folder.drop_buffers():
+            gc.collect()  # Reference cycles of finished requests hold their bodies.
+        await release_free_memory()
 
     async def push(self, text: str, device: int, inode: int) -> ArchiveResponse:
         """Wait for a file to be stored, and answer archive_command. `device` and `inode` identify the file."""

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.backup.postgresql.wal_archive.idle_record import read_idle_record
 from matriarch.backup.postgresql.wal_archive.names import WalName, parse
 from matriarch.backup.postgresql.wal_archive.plan import Backoff
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, FollowerReport
@@ -34,6 +35,7 @@ log = logging.getLogger(__name__)
 ANSWER = 15.0  # Seconds to answer a request. PostgreSQL is blocked meanwhile. The download continues afterwards.
 LINE_EVERY = 10.0  # Seconds between checks for new timelines.
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # Seconds between requests to the store for a missing segment.
+IDLE_RECORD_AGE = 35.0  # Seconds before the source may have replaced its idle record.
 GAP_AFTER = 60.0  # Seconds before a missing segment counts as a gap. Uploads can finish a few seconds out of order.
 
 
@@ -61,6 +63,7 @@ class ArchiveFollower(Fetcher):
         self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
         self._at_end: float | None = None
         self._gap = ""
+        self._idle_until: float | None = None
         # The latest error of each kind, and when the failures began.
         self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}
         self._last = ""  # The segment that was delivered from its partial file.
@@ -97,6 +100,7 @@ class ArchiveFollower(Fetcher):
             ended=None if self._at_end is None else now - self._at_end,
             failing=None if error is None else now - min(since for _, since in self._errors.values()),
             gap=self._gap,
+            idle_until=self._idle_until,
             looked=None if self._line_of is None else now - self._line_of,
             error=str(error or ""),
             reason=str(getattr(error, "reason", "")),
@@ -198,6 +202,10 @@ class ArchiveFollower(Fetcher):
             name = parse(absent[0])
             assert name is not None
             self._gap = name.text if self._goes_on_after(repository, name) else ""
+        if absent is not None and time.time() - (self._idle_until or 0.0) > IDLE_RECORD_AGE:
+            idle = read_idle_record(repository)
+            if idle is not None and idle.segment == absent[0]:
+                self._idle_until = idle.until.timestamp()
 
     def _goes_on_after(self, repository: WalRepository, segment: WalName) -> bool:
         """Return whether the archive has WAL after this segment, on its timeline or a later one."""

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.backup.postgresql.wal_archive import objects
+from matriarch.backup.postgresql.wal_archive.idle_record import IDLE_RECORD
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, WalName
 from matriarch.backup.postgresql.wal_archive.point_records import list_records
@@ -112,6 +113,8 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
         yield manifest.body.name, encryption.dek, encryption.slots, prove
     seen: set[str] = set()
     files = [*((s.key, s.name) for s in read_listing(store).files), *list_records(store).items()]
+    if store.size(idle := IDLE_RECORD.key(encrypted=True)):
+        files.append((idle, IDLE_RECORD))
     encrypted = [(key, file) for key, file in files if key.endswith(ENCRYPTED)]
     system = system_of(store) if encrypted else 0
     for key, file in encrypted:

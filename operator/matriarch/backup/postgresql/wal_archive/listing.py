@@ -91,5 +91,9 @@ def read_file(store: Store, stored: ArchivedFile, keys: tuple[Kek, ...], system:
     encrypted = stored.key.endswith(ENCRYPTED)
     if encrypted and not keys:
         raise Refused("no key was given", reason=Reason.KEY_MISSING)
-    keyring, cluster = Keyring(keys if encrypted else (), time.time), ClusterIdentity(namespace="", name="", uid="")
-    return WalRepository(store, keyring, system=system, cluster=cluster).get(stored.name)
+    return open_reader(store, keys if encrypted else (), system).get(stored.name)
+
+
+def open_reader(store: Store, keys: tuple[Kek, ...], system: int) -> WalRepository:
+    cluster = ClusterIdentity(namespace="", name="", uid="")
+    return WalRepository(store, Keyring(keys, time.time), system=system, cluster=cluster)

@@ -29,6 +29,7 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.heap import share_one_heap
 from matriarch.common.logs import configure_logging
 from matriarch.common.reasons import Reason as StoreReason
 from matriarch.common.throttle import Throttle
@@ -161,6 +162,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
 
 
 def main() -> None:
+    share_one_heap()
     configure_logging(stream=sys.stderr)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text(str(_OOM_SCORE))

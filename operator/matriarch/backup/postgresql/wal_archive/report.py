@@ -28,7 +28,7 @@ class ArchiverReport:
     last_name: str = ""  # The newest stored segment.
     last_lsn: str = ""  # The end of that segment.
     last_at: float | None = None
-    complete_until: float | None = None  # On the primary: no commit before this time is in a later segment.
+    complete_until: float | None = None  # On the primary: no write before this time is in a later segment.
     pending: int = 0  # Files that are ready for archiving and not stored yet.
     oldest_pending: float = 0.0  # How long the oldest of them has waited.
     error: str = ""  # The error of the latest failed attempt, until an attempt succeeds.
@@ -50,6 +50,7 @@ class FollowerReport:
     ended: float | None = None  # Time since the store last reported no further WAL. None while WAL is arriving.
     failing: float | None = None  # Time since the first of the consecutive errors.
     gap: str = ""  # A segment that is missing although later ones exist.
+    idle_until: float | None = None  # Unix time up to which the source had no writes after the delivered WAL.
     looked: float | None = None  # Time since the history was last read.
     error: str = ""
     reason: str = ""

@@ -13,7 +13,9 @@ from datetime import datetime
 from functools import cache
 
 from matriarch.backup.postgresql.verify import system_of
-from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_file, read_listing
+from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
+from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, open_reader, read_file, read_listing
+from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.segment import last_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
@@ -29,7 +31,7 @@ from matriarch.decide.restore.recovery_window import (
 )
 from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_name
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import catalog, failed_checks, names
 from matriarch.repository.crypto.keys import Kek
@@ -90,6 +92,7 @@ def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None)
 
     `system` is the expected system identifier. If it is None, the prefix's owner marker or its backups supply it.
     """
+    idle = find_idle_record(store, keys, system)  # First, so that the listing has all WAL before it.
     listing = read_listing(store)
     unread: dict[int, Refused | Corrupt] | None = None
     with contextlib.suppress(Corrupt):
@@ -99,7 +102,7 @@ def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None)
         named, _ = system_of(store, catalog.read_catalog(store))
         lines, unread = histories(store, listing, keys, named or 0)
     why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
-    return Archive(histories=lines, segments=listing.segments, unread=why)
+    return Archive(histories=lines, segments=listing.segments, unread=why, idle=idle)
 
 
 def _unread(timeline: int, error: Refused | Corrupt) -> str:
@@ -202,7 +205,11 @@ def restorable(
 def _end_at_commits(
     ranges: Iterable[RecoveryRange], store: Store, listing: Listing, keys: tuple[Kek, ...], system: int
 ) -> tuple[RecoveryRange, ...]:
-    """End each range at its last commit, which precedes the upload by as long as the store was unavailable."""
+    """End each range at its last commit, or at the end of the idle period after it.
+
+    The upload is later than that commit by as long as the store was unavailable.
+    """
+    idle = find_idle_record(store, keys, system)
     files = {(file.name.timeline, file.name.start // SEGMENT_SIZE): file for file in listing.segment_files}
 
     @cache
@@ -212,4 +219,18 @@ def _end_at_commits(
                 return last_commit(data)
         return None
 
-    return tuple(replace(r, last_time=max(r.first_time, commit_time(r.last_segment) or r.last_time)) for r in ranges)
+    def end_time(reach: RecoveryRange) -> datetime:
+        if idle is not None and idle.continues(reach.timeline, reach.last):
+            return idle.until
+        return commit_time(reach.last_segment) or reach.last_time
+
+    return tuple(replace(r, last_time=max(r.first_time, end_time(r))) for r in ranges)
+
+
+def ends_before(store: Store, keys: tuple[Kek, ...], archive: Archive, body: Body, way: Route, time: datetime) -> bool:
+    """Return whether the route has no commit after `time`, so that PostgreSQL would not find where to stop."""
+    if way.end <= base_of(body).stop:
+        return True
+    name = WalName(segment_name(way.timeline, way.end - 1), "segment")
+    data = open_reader(store, keys, int(body.origin.system_identifier)).get(name)
+    return ((last_commit(data) if data else None) or archive.segments[way.timeline, name.start // SEGMENT_SIZE]) <= time

@@ -7,6 +7,7 @@ when it is too late. The check reads PostgreSQL's XLogLongPageHeaderData.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
 from matriarch.backup.postgresql.wal_archive.names import WalName
@@ -29,6 +30,17 @@ _RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
 _SWITCH = (_LEAST_RECORD, 0x40, 0)  # XLOG_SWITCH
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
 _FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
+_MESSAGE = (0x00, 21)  # XLOG_LOGICAL_MESSAGE
+_CANARY_MESSAGE = b"matriarch\0canary"  # its prefix and content; see agent/postgres/status.py
+_HOUSEKEEPING = {
+    (0x10, 0),  # XLOG_CHECKPOINT_ONLINE
+    (0xA0, 0),  # XLOG_FPI_FOR_HINT, caused by reads
+    (0xE0, 0),  # XLOG_CHECKPOINT_REDO
+    (0x00, 3),  # CLOG_ZEROPAGE
+    (0x10, 8),  # XLOG_RUNNING_XACTS
+    (0x10, 9),  # XLOG_HEAP2_PRUNE_ON_ACCESS, caused by reads
+    (0x00, 18),  # COMMIT_TS_ZEROPAGE
+}
 _EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
 
 
@@ -79,21 +91,53 @@ def finished_length(name: WalName, data: bytes | bytearray) -> int | None:
 
 def last_commit(data: bytes) -> datetime | None:
     """Return the time of the last commit record that lies wholly in a finished segment."""
+    commit = None
+    for info, manager, record in _records(data):
+        if (info & 0x70, manager) in _COMMITS:
+            commit = record
+    return None if commit is None else _commit_time(commit)
+
+
+def idle_until(name: WalName, flushed: bytes) -> datetime | None:
+    """Return the time of the canary's last commit in the flushed part of a segment, or None if it has other writes.
+
+    Every record counts as a write unless it is known to change no data.
+    """
+    if len(flushed) < _HEADER.size:
+        return None
+    magic, _, _, address, continued, *_ = _HEADER.unpack_from(flushed)
+    if magic not in _MAGICS or address != name.start or continued:
+        return None
+    canaries, commit = set[bytes](), None
+    for info, manager, record in _records(flushed):
+        kind, xid = (info & 0xF0, manager), record[4:8]
+        if kind == _MESSAGE and record.endswith(_CANARY_MESSAGE):
+            canaries.add(xid)
+        elif (info & 0x70, manager) in _COMMITS and xid in canaries:
+            commit = record
+        elif kind not in _HOUSEKEEPING:
+            return None
+    return None if commit is None else _commit_time(commit)
+
+
+def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the info byte, the resource manager and the bytes of each record that lies wholly in `data`."""
     pages = (
         data[at + (_SHORT_HEADER if at else _HEADER.size) : at + PAGE_SIZE] for at in range(0, len(data), PAGE_SIZE)
     )
-    records, end, commit = b"".join(pages), _HEADER.unpack_from(data)[4], None
+    records, end = b"".join(pages), _HEADER.unpack_from(data)[4]
     while (start := -(-end // 8) * 8) + _LEAST_RECORD <= len(records):
         length, info, manager = header = _RECORD.unpack_from(records, start)
         if header == _SWITCH or length < _LEAST_RECORD or (end := start + length) > len(records):
-            break
-        if (info & 0x70, manager) in _COMMITS:
-            commit = start + _LEAST_RECORD
-    if commit is None:
-        return None
-    while records[commit] < 254:
-        commit += _FIELD_SIZES[records[commit]]
-    (microseconds,) = struct.unpack_from("=q", records, commit + _FIELD_SIZES[records[commit]])
+            return
+        yield info, manager, records[start:end]
+
+
+def _commit_time(record: bytes) -> datetime:
+    at = _LEAST_RECORD
+    while record[at] < 254:
+        at += _FIELD_SIZES[record[at]]
+    (microseconds,) = struct.unpack_from("=q", record, at + _FIELD_SIZES[record[at]])
     return _EPOCH + timedelta(microseconds=microseconds)
 
 

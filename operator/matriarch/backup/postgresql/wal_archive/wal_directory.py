@@ -40,6 +40,7 @@ class WalDirectory:
         self._pgdata = pgdata
         self._wal = pgdata / "pg_wal"
         self._buffers = threading.local()
+        self._has_buffers = False
         self._own = 0
         self._lock = threading.Lock()
 
@@ -119,6 +120,7 @@ class WalDirectory:
         buffer: bytearray | None = getattr(self._buffers, "segment", None)
         if buffer is None:
             buffer = self._buffers.segment = bytearray(SEGMENT_SIZE)
+            self._has_buffers = True
         view, done = memoryview(buffer), 0
         while done < SEGMENT_SIZE and (count := file.readinto(view[done:])):
             done += count
@@ -128,6 +130,16 @@ class WalDirectory:
             for at in range(length, SEGMENT_SIZE, PAGE_SIZE):
                 view[at : at + PAGE_SIZE] = _EMPTY_PAGE
         return buffer
+
+    def drop_buffers(self) -> bool:
+        """Free every thread's buffer once it is out of use, and return whether there were any."""
+        had_buffers, self._has_buffers, self._buffers = self._has_buffers, False, threading.local()
+        return had_buffers
+
+    def read_beginning(self, name: WalName, size: int) -> bytes:
+        """Return the first bytes of a segment that is still being written. Raises OSError."""
+        with (self._wal / name.text).open("rb") as file:
+            return file.read(size)
 
     def has_history(self, timeline: int) -> bool:
         """Return whether a real history file exists. The agent also writes tombstones, which name no parent."""

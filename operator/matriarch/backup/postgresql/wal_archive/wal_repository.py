@@ -1,7 +1,7 @@
 """The WAL archive in a store: upload each file once, compare it if it exists, and verify it when it is read.
 
-All calls block and run in worker threads. A name is never written twice. The store enforces this with a conditional
-create, so even two servers that both act as primary cannot overwrite each other's WAL.
+All calls block and run in worker threads. A WAL file is never written twice. The store enforces this with a
+conditional create, so even two servers that both act as primary cannot overwrite each other's WAL.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class WalRepository:
         """Claim the prefix for this system, or check that it owns it. Raises Refused (PrefixOwnedByAnother)."""
         ownership.claim(self._store, self._cluster, str(self._system), timestamp(self._store.now()))
 
-    def put(self, name: WalName, data: bytes | bytearray) -> int:
+    def put(self, name: WalName, data: bytes | bytearray, *, overwrite: bool = False) -> int:
         """Store a file and return the object's size, or 0 if it was already stored with the same content.
 
         Raises Refused (BadSegment, SplitBrain), Unavailable, or Corrupt if the existing object is damaged.
@@ -74,7 +74,7 @@ class WalRepository:
         del packed
         self._before_put(len(body))
         try:
-            self._store.put(name.key(encrypted=self._keys.encrypts), body, if_absent=True)
+            self._store.put(name.key(encrypted=self._keys.encrypts), body, if_absent=not overwrite)
         except ObjectExists:
             if not self._compare(name, data):
                 raise self._split(name) from None

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import shutil
+from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery import restore as physical_restore
 from matriarch.backup.postgresql.recovery.plan import early_end_message
 from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.restorable import (
+    base_of,
+    choose_backup,
+    ends_before,
+    read_archive,
+    require_route,
+)
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
@@ -20,7 +27,7 @@ from matriarch.common.architecture import restore_warnings
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import Archive, Target
+from matriarch.decide.restore.pitr import LATEST, Archive, Target
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -40,7 +47,7 @@ def restore(directory: Path, options: RestoreOptions) -> None:
 
     def fill() -> OpenedManifest:
         keys, place = access.keys, access.open_cluster()
-        timeline, wanted = None, backup_id
+        timeline, wanted, stop_at, command = None, backup_id, target, restore_command
         if restore_command is not None:
             archived = read_archive(place, keys)
             body = (
@@ -53,13 +60,20 @@ def restore(directory: Path, options: RestoreOptions) -> None:
             if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
                 note(early)
             timeline, wanted = way.timeline, body.name
+            if (
+                way.idle
+                and way.is_complete_at(target)
+                and ends_before(place, keys, archived, body, way, datetime.fromisoformat(target.value))
+            ):
+                # Replay all but the open segment, which may be archived with later writes before the server starts.
+                stop_at, command = LATEST, f"test %f != {way.idle.segment} || exit 1; {restore_command}"
         request = physical_restore.PhysicalRestoreRequest(
             store=place,
             keys=keys,
             backup=wanted,
             directory=directory,
-            target=target,
-            restore_command=restore_command,
+            target=stop_at,
+            restore_command=command,
             timeline=timeline,
             allow_unencrypted=options.allow_unencrypted,
             accept_suspect=options.accept_suspect,

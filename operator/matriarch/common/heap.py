@@ -1,4 +1,4 @@
-"""Return freed memory to the kernel, because the monitor allocates in short bursts and glibc would keep the peak."""
+"""Return freed memory to the kernel. The monitor and the archiver allocate in bursts, and glibc would keep the peak."""
 
 from __future__ import annotations
 

@@ -1,0 +1,144 @@
+"""Which WAL counts as idle, and recovery to a time that only the idle record covers."""
+
+import subprocess
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from matriarch.agent.postgres.status import _CANARY
+from matriarch.backup.postgresql.wal_archive.idle_record import IDLE_RECORD, write_idle_record
+from matriarch.backup.postgresql.wal_archive.key_rotation import rotate
+from matriarch.backup.postgresql.wal_archive.names import parse
+from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.backup.postgresql.wal_archive.segment import idle_until
+from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
+from matriarch.cli.settings.store_url import parse_store
+from matriarch.decide.restore.recovery_window import IdleRecord
+from matriarch.jobs.spec import RecoveryTarget
+from matriarch.repository.crypto.keys import Kek
+from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.volumes import World, looked_at, volume_in
+from tests.postgres.backup.bed import Postgres
+from tests.postgres.backup.commands import matriarch
+from tests.postgres.backup.physbed import physical_backup, started
+
+pytestmark = pytest.mark.timeout(240)
+SWITCH = "SELECT pg_switch_wal()"
+
+
+@pytest.fixture
+def source(place):
+    (place / "store").mkdir()
+    server = Postgres(place / "p").create()
+    server.stop()
+    archiver = Archiver.create(place / "a", parse_store(str(place / "store"), None), server.folder / "data")
+    archiving(server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 1", "wal_log_hints = on")
+    archiver.start()
+    server.start()
+    try:
+        server.sql("CREATE TABLE marks (n int)", "CREATE SEQUENCE numbers")
+        yield server, archiver
+    finally:
+        server.stop()
+        archiver.stop()
+
+
+def inspect_open_segment(server):
+    ((name, size),) = server.sql(_CANARY, "SELECT * FROM pg_walfile_name_offset(pg_current_wal_flush_lsn())")
+    until = idle_until(parse(name), WalDirectory(server.folder / "data").read_beginning(parse(name), size))
+    return until and IdleRecord(name, until)
+
+
+def test_only_the_canary_reads_and_checkpoints_are_idle(source):
+    server, _ = source
+    for statements in (
+        (SWITCH, "INSERT INTO marks VALUES (1)"),
+        (SWITCH, "SET synchronous_commit = off", "INSERT INTO marks VALUES (2)"),
+        (SWITCH, "SELECT nextval('numbers')"),
+        (SWITCH, "SELECT pg_create_restore_point('point')"),
+        (SWITCH, "SELECT pg_logical_emit_message(false, 'outbox', 'canary')"),
+        ("BEGIN", "INSERT INTO marks VALUES (3)", SWITCH, "COMMIT"),
+        ("BEGIN", "INSERT INTO marks VALUES (4)", "PREPARE TRANSACTION 'p'", SWITCH, "COMMIT PREPARED 'p'"),
+        ("SELECT pg_logical_emit_message(false, 'spans two segments', repeat('x', 17000000))",),
+    ):
+        server.sql(*statements)
+        assert inspect_open_segment(server) is None, statements
+    server.sql(SWITCH, *[_CANARY] * 200, "CHECKPOINT", "SELECT * FROM marks")
+    assert datetime.now(UTC) <= inspect_open_segment(server).until <= datetime.now(UTC)
+
+
+def backup_of_a_replica(server, store, folder):
+    """Return a backup that ends in the primary's open segment."""
+    folder.mkdir()
+    clone = ["pg_basebackup", "-R", "-c", "fast", "-D", folder / "data", "-d", f"host={server.folder} user=postgres"]
+    subprocess.run(clone, check=True, capture_output=True)
+    with (folder / "data" / "postgresql.conf").open("a") as file:
+        file.write(f"unix_socket_directories = '{folder}'\n")
+    replica = Postgres(folder).start()
+    try:
+        ((lsn,),) = server.sql(_CANARY, "CHECKPOINT", _CANARY, "SELECT pg_current_wal_flush_lsn()::text")
+        wait(lambda: replica.sql(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'")[0][0], "the replica catches up")
+        return physical_backup(store, replica)
+    finally:
+        replica.stop()
+
+
+@pytest.mark.parametrize("base", ["primary", "replica"])
+def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base):
+    server, archiver = source
+    store, opened = archiver.store, physical_backup(archiver.store, server)
+    ((between,),) = server.sql("INSERT INTO marks VALUES (1)", "SELECT clock_timestamp()")
+    server.sql("INSERT INTO marks VALUES (2)", SWITCH)
+    if base == "replica":
+        opened = backup_of_a_replica(server, store, place / "s")
+    wait(lambda: not ready(server), "all is archived")
+    idle, record = datetime.now(UTC), inspect_open_segment(server)
+    world = World(place, archiver, opened, {}, None)
+
+    def recover(time, volume=None):
+        return world.run(RecoveryTarget(kind="time", value=time.isoformat()), volume)
+
+    write_idle_record(archiver.vault(keys=()), record)
+    assert recover(idle).reason == "TargetTooLate", "an unencrypted record may be forged"
+    store.put(IDLE_RECORD.key(encrypted=True), b"damaged")
+    assert recover(idle).reason == "TargetTooLate"
+    write_idle_record(archiver.vault(), replace(record, segment=f"{record.segment[:-2]}FF"))
+    assert recover(idle).reason == "TargetTooLate", "segments before the record are missing"
+    write_idle_record(archiver.vault(), record)
+    assert recover(record.until + timedelta(seconds=1)).reason == "TargetTooLate"
+    assert recover(idle, volume := volume_in(place)).ok
+    assert looked_at(volume)[0] == [1, 2]
+    rotate(store, [KEY], new := Kek.generate())
+    assert restorable(store, [new]).windows[-1][1] == record.until
+
+    fetcher = archiver.fetch_mode(place / "f", server.folder / "data").start()
+    try:
+        for name, time in (("idle", idle), ("between", between)):
+            where = ("--store", str(place / "store"), "--to-directory", str(place / name / "data"), "--wal-archive")
+            matriarch(
+                "restore", *where, "--restore-command", fetcher.command("fetch"), "--target-time", time.isoformat()
+            )
+        server.sql("INSERT INTO marks VALUES (3)", SWITCH)
+        wait(lambda: not ready(server), "a later write is archived")
+        for name, expected in (("idle", [(1,), (2,)]), ("between", [(1,)])):
+            restored = started(place / name)
+            try:
+                assert restored.sql("SELECT n FROM marks ORDER BY n") == expected
+            finally:
+                restored.stop()
+    finally:
+        fetcher.stop()
+
+
+def test_the_archiver_returns_its_memory_after_a_burst(source):
+    server, archiver = source
+
+    def private_mib():
+        return int(Path(f"/proc/{archiver.process.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) >> 10
+
+    before = private_mib()
+    server.sql(*["INSERT INTO marks VALUES (1)", SWITCH] * 8)
+    wait(lambda: not ready(server), "all is archived")
+    wait(lambda: private_mib() < before + 12, "the buffers are freed", within=15)

@@ -1,0 +1,67 @@
+"""An idle primary with the real agent, canary and archiver, and a site that follows its archive.
+
+`IDLE_MINUTES` lengthens the idle period.
+"""
+
+import asyncio
+import os
+import time
+from contextlib import closing
+
+import pytest
+
+from matriarch.agent.clock import SECOND, boottime
+from matriarch.agent.primary.canary_probe import CanaryProbe
+from matriarch.agent.replica_cluster import source_follower
+from matriarch.agent.status import instance_status
+from matriarch.postgres.config import settings
+from tests.postgres.archive.archivebed import CLIENT
+from tests.postgres.backup.conftest import s3server, short_folder, tools
+from tests.postgres.pgbox import eventually
+from tests.postgres.replica_cluster.far_site import alone, far
+
+__all__ = ["far", "s3server", "short_folder", "tools"]
+
+IDLE_SECONDS = 60 * float(os.environ.get("IDLE_MINUTES", "1.5"))
+
+
+async def run_canary(server):
+    with closing(CanaryProbe(server, 0, boottime())) as probe:
+        while True:
+            await asyncio.sleep(0.5)
+            probe.poll(boottime(), 0)
+
+
+@pytest.mark.timeout(IDLE_SECONDS + 300)
+async def test_only_writes_close_segments(tools, far, monkeypatch):
+    home, away = far.home, far.away
+    monkeypatch.setattr(source_follower, "ARCHIVE_IDLE_LIMIT", 70 * SECOND)
+    command = f"{CLIENT} --socket {home.member.paths.run}/archive.sock push %p %f"
+    monkeypatch.setitem(settings._ARCHIVE["on"], "archive_command", command)
+    home.instance.settings.applied = None
+    canary = asyncio.create_task(run_canary(home.instance.server))
+    try:
+        await home.member.sql("VACUUM ANALYZE")
+        await far.back_up()
+        away.archive = None
+        alone(away)
+        await away.start()
+        await far.replays()
+        await far.writes(1)
+        await eventually(lambda: away.instance.standby.source_idle_until, "the first idle record", within=150)
+
+        before = far.stored()
+        await asyncio.sleep(IDLE_SECONDS)
+        segments = len(far.stored() - before)
+        print(f"{segments} segments in {IDLE_SECONDS / 60:g} idle minutes")
+        assert segments <= 4 * IDLE_SECONDS / 3600
+        assert time.time() - home.instance.volume.archive["continuous"]["until"] < 60
+        assert away.instance.report.site["replays"]
+        assert (await instance_status(away.instance))["lag_seconds"] < 70
+
+        before = far.stored()
+        await far.writes(2, finished=False)
+        await eventually(lambda: far.stored() - before, "the write in the archive", within=60)
+        await far.brings(2)
+    finally:
+        canary.cancel()
