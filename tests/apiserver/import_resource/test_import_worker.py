@@ -231,3 +231,15 @@ async def test_a_source_that_cannot_reach_the_target_stays_writable(imports, run
     assert (await imports.get())["spec"]["rollback"]["enabled"] is False
     assert await numbers(target) == [-1, 2]
     assert await running.command("rollback", "--yes") == (1, "RollbackUnavailable")
+
+
+async def test_the_worker_repairs_a_table_that_lost_its_primary_key(running, outside, source):
+    assert await running.command("start", "--from", outside, "--yes") == (0, "Following")
+    await execute(source, "ALTER TABLE writes DROP CONSTRAINT writes_pkey", "store")
+
+    async def accepts_updates():
+        await asyncio.sleep(0.5)
+        with contextlib.suppress(asyncpg.ObjectNotInPrerequisiteStateError):
+            return await source.sql("UPDATE writes SET number = 2 RETURNING number", database="store")
+
+    await eventually(accepts_updates, "the table has a replica identity")

@@ -21,7 +21,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.decide.online_import.stages import DELETED, ImportFacts, ImportStep, next_step
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.import_spec import REPORT_INTERVAL, Config, Refusal, Report, Request
-from matriarch.online_import.model import STALLED, ImportStatus, Phase
+from matriarch.online_import.model import NO_IDENTITY, STALLED, ImportStatus, Phase
 from matriarch.online_import.side import DRIVER_ERRORS
 from matriarch.online_import.state import ENDED
 from matriarch.online_import.worker import reports
@@ -108,6 +108,8 @@ class Worker:
         facts = self._facts(request, status)
         step = next_step(facts)
         if isinstance(step, Verdict):
+            if NO_IDENTITY in facts.problems:
+                await self._steps.repair_identities()
             has_problem = step.standing is Readiness.READY and facts.problems
             return reports.problem_verdict(status.problems[0], facts.phase) if status and has_problem else step
         failure = self._failures.get(step)

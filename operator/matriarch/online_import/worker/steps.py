@@ -82,6 +82,12 @@ class ImportSteps:
             await self._enforce_wal_cap()
         return status
 
+    async def repair_identities(self) -> None:
+        """Make one attempt, without involving the poolers. The status reports the problem for as long as it lasts."""
+        with suppress(MatriarchError, TimeoutError):
+            async with asyncio.timeout(OBSERVE_TIMEOUT):
+                await Importer(self._source.server, self._target.server, self._options).recover()
+
     async def run(self, step: ImportStep, phase: str, *, may_copy_again: bool) -> None:
         self._stage = self._request().stage
         self.tracker.step("")
