@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
-from urllib.parse import urlsplit
 
 import pytest
 
-from matriarch.common.errors import MatriarchError
 from matriarch.migrations.comparison.rows import ChangedRows, MovedValues
 from matriarch.migrations.deploy import DeployFailed, DeployProgress
-from matriarch.migrations.rehearsal import Rehearsal, check_rehearsal, rehearse
+from matriarch.migrations.rehearsal import check_rehearsal, rehearse
+from tests.migrations.allowances import advised, assert_needs, rehearse_on_clone
 from tests.migrations.project import Project
 
 COLUMNS = "id integer PRIMARY KEY, a text, b text, blank text"
@@ -25,42 +22,6 @@ INSERT INTO t VALUES (1, 'a1', 'b1', NULL), (2, 'a2', 'b2', NULL), (3, 'a3', NUL
 def rebuild(columns: str = COLUMNS, values: str = "*", where: str = "true") -> str:
     copy = f"CREATE TABLE n ({columns}); INSERT INTO n SELECT {values} FROM t WHERE {where};"
     return f"{copy} DROP TABLE t; ALTER TABLE n RENAME TO t;"
-
-
-def rehearse_on_clone(project: Project) -> Rehearsal:
-    if project.engine == "sqlite":
-        clone = shutil.copy(project.root / "dev.db", project.root / "clone.db")
-        return replace(project, url=f"file:{clone}").call(rehearse)
-    name, admin = urlsplit(project.url).path[1:], project.as_superuser()
-    admin.sql(f"CREATE DATABASE {name}_clone TEMPLATE {name} OWNER app")
-    try:
-        return replace(project, url=project.url.replace(name, f"{name}_clone")).call(rehearse)
-    finally:
-        admin.sql(f"DROP DATABASE {name}_clone WITH (FORCE)")
-
-
-def advised(project: Project, allowed: list[str], rehearsal: Rehearsal | None = None) -> list[str]:
-    """Deploy, and return the allowances that a refusal advises."""
-
-    async def check(plan: object) -> tuple[str, ...]:
-        check_rehearsal(rehearsal, allowed)
-        return rehearsal.verified
-
-    try:
-        project.deploy(allow_destructive=allowed, rehearses=bool(rehearsal), before_changes=rehearsal and check)
-    except MatriarchError as error:
-        if error.reason != "DestructiveMigration":
-            raise
-        return sorted(re.findall(r"--allow-destructive (\S+)", str(error)))
-    return []
-
-
-def assert_needs(project: Project, expected: str, rehearsal: Rehearsal | None = None) -> None:
-    needed = expected.split()
-    assert advised(project, [], rehearsal) == needed
-    if needed[1:]:
-        assert advised(project, needed[1:], rehearsal) == needed[:1]
-    assert (advised(project, needed, rehearsal), project.plan().up_to_date) == ([], True)
 
 
 @pytest.mark.parametrize(

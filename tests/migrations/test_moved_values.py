@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.migrations.test_allowances import assert_needs, rehearse_on_clone
+from tests.migrations.allowances import assert_needs, rehearse_on_clone
 
 START = """
     CREATE TABLE item (id integer PRIMARY KEY, buyer text, sold boolean, shown boolean, extra text);
