@@ -136,7 +136,7 @@ def document() -> Schema:
             "title": "Matriarch",
             "version": "v1alpha1",
             "description": "Monitor, back up, restore and switch over database clusters. Kubernetes authenticates,"
-            " authorizes and audits every request. `matriarch serve` needs no token. See docs/diagnose/rest-api.md.",
+            " authorizes and audits every request. `matriarch serve` needs no token. See docs/diagnose/dashboard.md.",
         },
         "security": [{"token": []}],
         "paths": paths,

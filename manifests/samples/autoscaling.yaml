@@ -1,4 +1,4 @@
-# A cluster whose volumes and read replicas follow its use. See docs/cluster/storage.md.
+# A cluster whose volumes and read replicas follow its use. See docs/cluster/operate.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

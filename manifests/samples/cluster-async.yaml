@@ -1,6 +1,6 @@
 # Asynchronous replication. Commits do not wait for a replica, so they are fast over long distances, but a failover can
 # lose the newest writes. Failover starts after 15 seconds, and the PossibleLoss condition reports what is known to be
-# missing. See docs/cluster/replicas.md.
+# missing. See docs/cluster/failover.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,4 +1,4 @@
-# Brings a live database from a hosting provider into the empty cluster `orders`. See docs/cluster/import-resource.md.
+# Brings a live database from a hosting provider into the empty cluster `orders`. See docs/cluster/import.md.
 #   kubectl create secret generic old-database --from-file=uri --from-file=ca.crt
 #   kubectl wait --for=condition=Ready import/orders --timeout=1h
 apiVersion: matriarch.dev/v1alpha1

@@ -1,5 +1,5 @@
 # Your own metrics. The first query exports orders_count{status="..."} and orders_oldest_seconds{status="..."} on port
-# 9187 of every instance. See docs/diagnose/monitoring.md.
+# 9187 of every instance. See docs/diagnose/alerts.md.
 # Applying this file over an existing cluster removes its other settings. Add `monitoring` to your own manifest.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

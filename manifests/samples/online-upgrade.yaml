@@ -1,5 +1,5 @@
 # Moves the cluster `orders` to PostgreSQL 18 with a short pause. The new volumes may be smaller.
-# See docs/cluster/import-resource.md.
+# See docs/cluster/import.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

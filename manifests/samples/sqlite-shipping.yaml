@@ -1,4 +1,4 @@
-# A SQLite database whose changes reach S3 within ten seconds, unencrypted. See docs/local/sqlite-cluster.md.
+# A SQLite database whose changes reach S3 within ten seconds, unencrypted. See docs/local/sqlite.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

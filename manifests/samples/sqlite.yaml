@@ -1,4 +1,4 @@
-# A SQLite database with nightly backups, and an application that shares its volume. See docs/local/sqlite-cluster.md.
+# A SQLite database with nightly backups, and an application that shares its volume. See docs/local/sqlite.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
