@@ -83,7 +83,7 @@ def test_it_follows_the_archive_alone_and_takes_over(
     database = away.database()
     assert database.rows("SELECT count(*), max(i) FROM t") == [(2001, 2001)]
     database.execute("INSERT INTO t VALUES (2002)")
-    segment = database.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
     own = f"{namespace}/away-{away.status()['systemIdentifier']}"
     wait("the new timeline in its own archive", lambda: any(segment in k for k in objects(own)) or None, timeout=240)
     assert objects(folder) == left, "the source's folder was written to"
