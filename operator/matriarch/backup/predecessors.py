@@ -12,12 +12,14 @@ import logging
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Route, Written, route
 from matriarch.decide.restore.predecessor import Candidate, Folder, Position, SearchResult, Succession, find_candidates
+from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
@@ -121,7 +123,7 @@ def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate
     failures = read_failures(contents.store, contents.catalog)
     bad = [m for m in contents.catalog.manifests if m.body.suspect or m.body.id in failures]
     good = [m for m in contents.catalog.manifests if not m.body.suspect and m.body.id not in failures]
-    if (manifest := _latest_backup(contents, good)) is None:
+    if (manifest := _latest_backup(job, contents, good)) is None:
         return replace(candidate, lost_until=candidate.until if bad else "")
     body = manifest.body
     until = body.started if body.physical is None else candidate.until
@@ -143,15 +145,14 @@ def _without_bad_backups(
     """Pin the chosen backup, and report the writes that only the bad ones have."""
     until = _data_time(chosen)
     later = [m for m in bad if _data_end(m).lsn > _data_end(chosen).lsn]
-    preferred = _latest_backup(contents, list(contents.catalog.manifests))
+    preferred = _latest_backup(job, contents, list(contents.catalog.manifests))
     if chosen.body.physical is None and preferred is not None and preferred.body.physical is not None:
         # The archived WAL has later writes, but no good base backup.
         return replace(candidate, backup=chosen.body.id, lost_until=timestamp(contents.folder.last_write))
     if chosen.body.physical is not None:
         archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier))
         if isinstance(way := route(base_of(chosen.body), archive, LATEST, torn=True), Route):
-            later = [m for m in later if not way.holds(_data_end(m), archive)]
-            later = [m for m in later if way.idle is None or _data_time(m) > timestamp(way.idle.until)]
+            later = [m for m in later if not way.holds(_data_end(m), archive) and not _ended_while_idle(m, way.idle)]
             until = max(until, timestamp(way.until))
     if not later:
         return replace(candidate, backup=chosen.body.id)
@@ -169,14 +170,23 @@ def _data_end(manifest: Manifest) -> Written:
     return Written(body.physical.timeline, parse_lsn(body.physical.stop_lsn))
 
 
-def _latest_backup(contents: _Contents, good: list[Manifest]) -> Manifest | None:
+def _ended_while_idle(manifest: Manifest, idle: IdleRecord | None) -> bool:
+    end = _data_end(manifest)
+    return idle is not None and idle.covers(end.timeline, end.lsn, parse_timestamp(manifest.body.finished))
+
+
+def _latest_backup(job: Job, contents: _Contents, good: list[Manifest]) -> Manifest | None:
     """Return the newest physical backup, unless a logical one has data from beyond it and the archived WAL."""
     physical, logical = (next((m for m in good if m.body.kind == kind), None) for kind in ("physical", "logical"))
     if physical is None or physical.body.physical is None or logical is None:
         return physical or logical
     segment = contents.summary.last_segment
     reach = max(parse_lsn(physical.body.physical.stop_lsn), segment_start(segment) + SEGMENT_SIZE if segment else 0)
-    return logical if parse_lsn(logical.body.snapshot_lsn) > reach else physical
+    end = _data_end(logical)
+    if end.lsn <= reach:
+        return physical
+    idle = find_idle_record(contents.store, job.keys, int(physical.body.origin.system_identifier))
+    return physical if idle and idle.continues(end.timeline, reach) and _ended_while_idle(logical, idle) else logical
 
 
 def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manifest: Manifest) -> None:

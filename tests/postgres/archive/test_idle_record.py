@@ -23,6 +23,7 @@ from tests.postgres.archive.volumes import World, looked_at, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import physical_backup, started
+from tests.postgres.drill.drillbed import drill
 
 pytestmark = pytest.mark.timeout(240)
 SWITCH = "SELECT pg_switch_wal()"
@@ -130,6 +131,18 @@ def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base)
                 restored.stop()
     finally:
         fetcher.stop()
+
+
+def test_a_drill_does_not_count_the_idle_period_as_lost(source, place, tmp_path):
+    server, archiver = source
+    opened = physical_backup(archiver.store, server)
+    server.sql("INSERT INTO marks VALUES (1)", SWITCH, "SELECT pg_sleep(0.1)")
+    wait(lambda: not ready(server), "all is archived")
+    write_idle_record(archiver.vault(), record := inspect_open_segment(server))
+    result = drill(parse_store(str(place / "store"), None), tmp_path / "drill", opened, archive=True)
+    assert result.ok, result.message
+    expected = datetime.fromisoformat(result.drill.started) - record.until
+    assert result.drill.age == pytest.approx(expected.total_seconds(), abs=0.01)
 
 
 def test_the_archiver_returns_its_memory_after_a_burst(source):

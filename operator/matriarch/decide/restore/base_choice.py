@@ -83,13 +83,12 @@ def choose_accepting(
 
 
 def can_replace(earlier: BaseBackup, later: BaseBackup, target: Target, archive: Archive) -> bool:
-    """Return whether a recovery from `earlier` to `target` passes the end of `later`, and so loses nothing."""
+    """Return whether a recovery from `earlier` to `target` has all the writes of `later`."""
     found = route(earlier, archive, target, torn=True)
-    return (
-        target.kind != "immediate"
-        and isinstance(found, Route)
-        and found.holds(Written(later.timeline, later.stop), archive)
-    )
+    if target.kind == "immediate" or not isinstance(found, Route):
+        return False
+    was_idle = found.idle is not None and found.idle.covers(later.timeline, later.stop, later.finished)
+    return was_idle or found.holds(Written(later.timeline, later.stop), archive)
 
 
 def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bool:

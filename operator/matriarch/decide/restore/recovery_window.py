@@ -48,6 +48,10 @@ class IdleRecord:
         """Return whether WAL that ends at this position has all writes up to `until`."""
         return self.segment == segment_name(timeline, end)
 
+    def covers(self, timeline: int, lsn: int, time: datetime) -> bool:
+        """Return whether a backup ended in the idle period. It then has a later LSN, but no later writes."""
+        return self.continues(timeline, lsn) and time <= self.until
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryRange:

@@ -34,8 +34,8 @@ def after_backup(store: Store, body: Body) -> str:
 def after_replay(found: list[Evidence], body: Body, archive: Archive, route: Route, replayed: int) -> str:
     """Return a warning if a replay to the end of the archive, at the LSN `replayed`, left out later writes."""
     end = WalPosition(route.timeline, max(route.end, replayed))
-    if route.idle is not None:  # A backup from the idle period has a later LSN, but no later writes.
-        found = [each for each in found if each.time > route.idle.until]
+    if route.idle is not None:
+        found = [each for each in found if not route.idle.covers(each.position.timeline, each.position.lsn, each.time)]
     warning = _describe(newest_after(end, archive.histories.get(route.timeline, ()), found))
     if warning and route.lacks:
         warning += f" The archive lacks {route.lacks}."
