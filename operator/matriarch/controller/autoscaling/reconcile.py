@@ -161,6 +161,8 @@ def _scale_replicas(state: _Round, settings: ReplicaAutoscaling, history: Histor
     readers = frozenset(i.name for i in status.instance_statuses if i.name != status.primary and i.name not in delayed)
     if status.ready_instances != spec.instances or status.instances != spec.instances or not readers:
         return  # a failover, a rolling update or the last change is in progress
+    if status.storage is not None and status.storage.temporary_instance:
+        return  # the counts also match while a volume replacement recreates a Pod
     max_connections = next((point.max_connections for point in history.points if point.max_connections), 100)
     policy = replicas.ReplicaPolicy(
         minimum=state.minimum,

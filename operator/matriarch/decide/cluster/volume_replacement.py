@@ -66,7 +66,8 @@ def is_outdated(facts: ClusterSnapshot, i: Instance) -> bool:
 
 def allows_smaller_volume(facts: ClusterSnapshot) -> bool:
     """Return whether a new volume may be smaller than the existing ones."""
-    return _state(facts).shrinking_from > 0 and not _lack_of_space(facts)
+    is_measured = facts.holder is None or facts.primary_agent is not None
+    return _state(facts).shrinking_from > 0 and is_measured and not _lack_of_space(facts)
 
 
 def step(facts: ClusterSnapshot, now: datetime) -> tuple[list[Action], StorageState, Verdict | None]:
@@ -126,8 +127,11 @@ def _has_other_class(facts: ClusterSnapshot, claim: Claim) -> bool:
 
 
 def _discard_unprovisioned(facts: ClusterSnapshot, members: list[Instance]) -> list[Action]:
+    """Delete an outdated PVC that has no volume yet, unless it would be created again unchanged."""
     for i in members:
-        if i.claim is not None and i.claim.unprovisioned and is_outdated(facts, i):
+        if i.claim is None or not i.claim.unprovisioned or not is_outdated(facts, i):
+            continue
+        if _has_other_class(facts, i.claim) or allows_smaller_volume(facts):
             pod = [DeletePod(i.name, i.pod.uid, "spec.storage was corrected")] if i.pod is not None else []
             return [*pod, DiscardClaim(i.name, i.claim.uid)]
     return []

@@ -186,3 +186,18 @@ def test_nothing_else_starts_a_replacement(cause):
             w.edit(autoscales_storage=False, storage=SIZE // 2)
     assert w.settle().verdict.standing is Readiness.READY
     assert not w.done(CreateClaim | ReplaceClaim)
+
+
+@pytest.mark.parametrize("primary_answers", [True, False])
+def test_a_lost_volume_is_replaced_at_its_old_size_while_the_data_does_not_fit(primary_answers):
+    w = running()
+    w.reports["orders-1"] = {"used_bytes": SIZE * 3 // 4}
+    w.edit(storage=SIZE // 2)
+    w.settle(2)
+    if not primary_answers:
+        w.pods["orders-1"] = replace(w.pods["orders-1"], running=False)
+    lost = w.claims.pop("orders-3")
+    del w.pods["orders-3"]
+    assert CreateClaim("orders-3", SIZE) in decide(w.facts(), w.now).actions
+    w.claims["orders-3"] = replace(lost, bound=False, unprovisioned=True)
+    assert DiscardClaim not in map(type, decide(w.facts(), w.now).actions)
