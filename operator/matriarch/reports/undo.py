@@ -85,7 +85,16 @@ class TransactionList:
     def entries(self) -> list[ListedTransaction]:
         """Runs and single commits together: first the removals from the newest, then the others by size."""
         both = (*self.runs, *self.transactions)
-        return sorted(both, key=lambda each: (each.until if each.removals else "", each.rows), reverse=True)
+        return sorted(both, key=lambda each: (each.until if each.removals else "", self._size(each)), reverse=True)
+
+    def _size(self, entry: ListedTransaction) -> int:
+        """A run does not count a commit that has most of its rows, because the rest is probably routine traffic."""
+        tables = {each.table for each in entry.tables}
+        for commit in self.transactions if entry.commits > 1 and not entry.removals else ():
+            is_during = commit.database == entry.database and entry.committed <= commit.committed <= entry.until
+            if is_during and entry.rows / 2 < commit.rows < entry.rows and {t.table for t in commit.tables} <= tables:
+                return entry.rows - commit.rows
+        return entry.rows
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
