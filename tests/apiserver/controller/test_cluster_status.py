@@ -107,7 +107,7 @@ class TestStatus:
         assert await cluster_world.get("Pod", "orders-3") is not None
         advice = await cluster_world.condition("Advice")
         assert advice is not None
-        assert "set spec.storage.size to their size" in advice["message"]
+        assert "2Gi" in advice["message"]
 
     async def test_a_step_that_is_refused_is_told(self, cluster_world: ClusterWorld) -> None:
         """An object of ours that cannot become what it should be."""

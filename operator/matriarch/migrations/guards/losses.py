@@ -19,7 +19,7 @@ class Loss:
     kind: LossKind
     table: str
     column: str | None = None  # or the name of a trigger, a partition or another part of the table
-    rows: int | None = None  # the rows that were affected; None if they were not amount
+    rows: int | None = None  # the rows that were affected; None if they were not counted
     target: str | None = field(default=None, metadata=LEFT_OUT)  # the column that got the wrong values
 
     @property

@@ -1,7 +1,7 @@
 """Request the next ranges of an object while its reader processes the current one.
 
 All readers in a process share one allowance, so memory does not grow with their number. A reader that gets none of it
-makes its requests it Background threads never retry, so an abandoned read does not wait out an outage.
+makes its own requests. Background threads never retry, so an abandoned read does not wait out an outage.
 """
 
 from __future__ import annotations

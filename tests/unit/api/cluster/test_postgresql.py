@@ -22,5 +22,7 @@ def test_parameters_become_text_with_names_in_lower_case() -> None:
 
 
 def test_a_parameter_of_the_operator_is_refused_in_any_case() -> None:
-    (refusal,) = refusals(cluster(parameters={"Fsync": False}))
-    assert refusal.startswith("spec.parameters: parameter fsync ")
+    (refusal,) = refusals(cluster(parameters={"Archive_Command": "true"}))
+    assert refusal.startswith("spec.parameters: parameter archive_command ")
+    (finding,) = validate(cluster(parameters={"Fsync": False}).spec.parameters, "17")
+    assert finding.parameter == "fsync"
