@@ -1,0 +1,104 @@
+"""A signed apt repository with the suites and package names of the PostgreSQL project's (PGDG).
+
+The packages are Debian's, with PGDG's version suffix. Debian testing's programs of 18 do not run on Debian 13, so those
+of the compiled image replace them. Empty packages of version 99 stand for later releases that no image may have.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shutil
+from email.utils import formatdate
+from pathlib import Path
+
+from dev import debian
+from dev.host import run
+
+CURRENT, ARCHIVE = "trixie-pgdg", "trixie-pgdg-archive"
+SUFFIX = ".pgdg13+1"
+EXTENSIONS = ("age", "cron", "hypopg", "partman", "pg-qualstats", "pgaudit", "pglogical", "pgvector", "timescaledb")
+UNWANTED = {
+    CURRENT: ("pgbouncer", "postgresql-17-age", "postgresql-17-timescaledb", "postgresql-18-timescaledb"),
+    ARCHIVE: ("libpq5", "postgresql-18", "postgresql-18-timescaledb"),
+}
+
+
+def create(root: Path, compiled: Path) -> None:
+    """Fill `root`, and write the public key to key.asc. `compiled` is the file system of Debian's image for 18."""
+    for_17 = ["postgresql-17", "postgresql-17-partman"]
+    for_18 = ["postgresql-18", "postgresql-client-18", "postgresql-server-dev-18"]
+    for_18 += [f"postgresql-18-{name}" for name in EXTENSIONS]
+    indexes = dict.fromkeys(UNWANTED, "")
+    for release, names in (("trixie", for_17), ("forky", for_18)):
+        for file in debian.download(names, root / release, suite=release):
+            suite = ARCHIVE if "timescaledb" in file.name else CURRENT
+            indexes[suite] += _add_to_pool(root, _adapt(file, compiled))
+    for suite, names in UNWANTED.items():
+        for name in names:
+            tree = root / "empty" / suite / name
+            (tree / "DEBIAN").mkdir(mode=0o755, parents=True)
+            fields = (
+                f"Package: {name}\nVersion: 99-1{SUFFIX}\nArchitecture: all\nMaintainer: none\nDescription: empty\n"
+            )
+            (tree / "DEBIAN/control").write_text(fields)
+            indexes[suite] += _add_to_pool(root, tree)
+    _sign(root, indexes)
+
+
+def _adapt(file: Path, compiled: Path) -> Path:
+    """Unpack one of Debian's packages, change it into PGDG's, and return its folder."""
+    name = file.name.partition("_")[0]
+    tree = file.with_name(name)
+    run("dpkg-deb", "--raw-extract", file, tree)
+    control = (tree / "DEBIAN/control").read_text()
+    version = run("dpkg-deb", "--field", file, "Version").strip()
+    if name in {"postgresql-17", "postgresql-18", "postgresql-client-18"}:
+        for path in [*tree.glob("usr/lib/postgresql/*/bin/*"), *tree.glob("usr/lib/postgresql/*/lib/*.so")]:
+            path.unlink()
+            if (replacement := compiled / path.relative_to(tree)).exists():
+                shutil.copy(replacement, path)
+    if name == "postgresql-17":
+        version = "17.99-1"  # newer than Debian's security archive
+        control = re.sub(r"(?m)^Breaks: .*\n", "", control) + "Breaks: postgresql-17-timescaledb (<< 2.29.1)\n"
+    elif name == "postgresql-17-partman":
+        version, scripts = "5.5.0-1", tree / "usr/share/postgresql/17/extension"
+        (scripts / "pg_partman--5.2.4.sql").unlink()
+        for path in compiled.glob("usr/share/postgresql/18/extension/pg_partman*"):
+            shutil.copy(path, scripts)
+    elif name == "postgresql-18":
+        control = re.sub(r"(?m)^Depends: .*", "Depends: postgresql-client-18, postgresql-common", control)
+    elif name == "postgresql-client-18":
+        control = re.sub(r"(?m)^Depends: .*", "Depends: postgresql-client-common", control)
+        shutil.copy(compiled / "usr/lib/postgresql/18/lib/libpq.so.5", tree / "usr/lib/postgresql/18/lib")
+    (tree / "DEBIAN/control").write_text(re.sub(r"(?m)^Version: .*", f"Version: {version}{SUFFIX}", control))
+    return tree
+
+
+def _add_to_pool(root: Path, tree: Path) -> str:
+    """Build a package, and return its paragraph of the index."""
+    file = root / "pool/main" / tree.parent.name / f"{tree.name}.deb"
+    file.parent.mkdir(parents=True, exist_ok=True)
+    run("dpkg-deb", "--build", "-Znone", tree, file)
+    control, digest = (tree / "DEBIAN/control").read_text(), hashlib.sha256(file.read_bytes()).hexdigest()
+    return f"{control}Filename: {file.relative_to(root)}\nSize: {file.stat().st_size}\nSHA256: {digest}\n\n"
+
+
+def _sign(root: Path, indexes: dict[str, str]) -> None:
+    home, architecture = root / "gpg", run("dpkg", "--print-architecture").strip()
+    home.mkdir(mode=0o700)
+    gpg = ("gpg", "--homedir", home, "--batch", "--passphrase", "")
+    try:
+        run(*gpg, "--quick-generate-key", "Test repository", "ed25519", "sign")
+        run(*gpg, "--armor", "--output", root / "key.asc", "--export")
+        for suite, text in indexes.items():
+            folder, name, index = root / "dists" / suite, f"main/binary-{architecture}/Packages", text.encode()
+            (folder / name).parent.mkdir(parents=True)
+            (folder / name).write_bytes(index)
+            release = (
+                f"Suite: {suite}\nCodename: {suite}\nDate: {formatdate(usegmt=True)}\nComponents: main\n"
+                f"Architectures: {architecture}\nSHA256:\n {hashlib.sha256(index).hexdigest()} {len(index)} {name}\n"
+            )
+            run(*gpg, "--output", folder / "InRelease", "--clearsign", stdin=release)
+    finally:
+        run("gpgconf", "--homedir", home, "--kill", "gpg-agent")
