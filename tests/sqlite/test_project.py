@@ -18,6 +18,7 @@ from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.settings import read_settings
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import address, choose_stores
+from matriarch.cli.terminal import Exit
 from matriarch.repository.stores.azure_credentials import find_credential
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
@@ -92,6 +93,16 @@ def test_a_clone_gets_a_key_unless_the_store_needs_the_old_one():
     shutil.rmtree("my backups")
     run("init")
     assert len(result("backups", "--store", "my backups")["backups"]) == 1
+
+
+def test_sqlite_backups_do_not_count_after_a_move_to_postgresql(tmp_path):
+    run("init")
+    Path(".env").write_text(f"DATABASE_URL=postgresql://app@/app?host={tmp_path}")
+    Path("prisma/migrations/0_init").mkdir(parents=True)
+    Path("prisma/migrations/0_init/migration.sql").write_text("CREATE TABLE tag (id int);")
+
+    assert result("status", code=Exit.DEGRADED)["conditions"][1]["reason"] == "StoreUnavailable"
+    assert result("migrate", "check", code=2)["error"]["reason"] == "BadSpec"
 
 
 def test_init_writes_nothing_without_a_database(database):

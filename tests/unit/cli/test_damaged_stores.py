@@ -110,7 +110,9 @@ def fill(store, root: Path, case):
 
 async def serve(root):
     settings = Settings("", (StoreSpec(local=LocalStore(path=str(root))),), BackupPolicy(cron=None, keys=(KEY,)))
-    backend, only = LocalBackend(settings, SqliteDatabase(root.with_name("orders.db")), Mock()), Selection()
+    database = SqliteDatabase(root.with_name("orders.db"))
+    database.engine = "postgresql"  # The file stands in for the server that the backups are from.
+    backend, only = LocalBackend(settings, database, Mock()), Selection()
     return await backend.backup_health(only), await backend.backups(only, 10), await backend.overview(only)
 
 

@@ -39,7 +39,7 @@ class Backups:
         self._database = database
         self._stop = StopFlag()
         self._notifications: set[asyncio.Task[None]] = set()
-        self.stores = [StoreReader(spec, settings.backups, self._stop) for spec in settings.stores]
+        self.stores = [StoreReader(spec, database.engine, settings.backups, self._stop) for spec in settings.stores]
 
     async def close(self) -> None:
         self._stop.set()

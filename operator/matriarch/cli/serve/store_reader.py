@@ -20,6 +20,7 @@ from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.web.models import Engine
 
 STORE_MAX_AGE = 2.0  # seconds
 STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
@@ -45,9 +46,10 @@ class StoreContents:
 
 
 class StoreReader:
-    def __init__(self, spec: StoreSpec, policy: BackupPolicy, stop: StopFlag) -> None:
+    def __init__(self, spec: StoreSpec, engine: Engine, policy: BackupPolicy, stop: StopFlag) -> None:
         self.spec, self.address = spec, address(spec)
         self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
+        self._engine = engine
         self._policy = policy
         self._stop = stop
         self._manifests: dict[str, Manifest] = {}
@@ -83,6 +85,10 @@ class StoreReader:
             found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
             manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
             self._manifests = {each.body.id: each for each in manifests}
+            if manifests and (manifests[0].body.sqlite is not None) != (self._engine == "sqlite"):
+                other = "PostgreSQL" if self._engine == "sqlite" else "SQLite"
+                problem = f"{self.address} holds {other} backups. Set BACKUP_STORE to a new directory or prefix."
+                return StoreContents(problem=problem, readable=False)
             backups = self._inspect(catalog.Catalog(manifests, new.broken))
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)

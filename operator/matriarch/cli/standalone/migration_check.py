@@ -15,6 +15,7 @@ from matriarch.cli.standalone.migration_backup import back_up, copy_options
 from matriarch.cli.standalone.migration_check_report import format_markdown, format_text
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
@@ -66,7 +67,7 @@ def check(data: CheckedData, migrations: LocalCommand | Target, options: CheckOp
                 options, allow_destructive=allowed, new=list(_new_names(source, options.new)), progress=on_progress
             )
             engine = data.engine or ("sqlite" if source.provider == "sqlite" else None)
-            url = migrations.url if data.url and not data.access else None
+            url = migrations.url if data.url and not data.access else data.url
             async with _make_copy(replace(data, url=url, engine=engine), place, report, tracker, stop) as copy:
                 await check_source(copy, source, named, report)
         except MatriarchError as error:
@@ -101,6 +102,13 @@ async def _make_copy(
     if (access := data.access) is not None:
         store = await in_thread(access.open_cluster)
         backup = (await in_thread(lambda: catalog.find(store, data.backup))).body
+        # The reverse is usual: a developer's URL names a SQLite file, and production runs PostgreSQL.
+        if backup.sqlite is not None and data.url and not is_sqlite_url(data.url):
+            raise Refused(
+                f"{backup.name} is a SQLite backup, but the database is PostgreSQL. Name its store with --store, "
+                "or give only --url to check on a new copy.",
+                reason=Reason.BAD_SPEC,
+            )
         report.backup = backup.name
         async with restored_copy(
             store,
