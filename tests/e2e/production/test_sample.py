@@ -49,7 +49,7 @@ def test_the_production_sample(ground, kubectl, namespace):
     uri = cluster.credentials()["pooler-uri"]
     pooled = Database(uri, kubectl.resolve(uri))
     pooled.execute("CREATE TABLE item AS SELECT generate_series(1, 1000) AS id")
-    assert pooled.value("SHOW ssl_min_protocol_version") == "TLSv1.3"
+    assert pooled.value("SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "TLSv1.3"
 
     def schedule():
         return kubectl.need("backupschedule", "orders-nightly", namespace)
