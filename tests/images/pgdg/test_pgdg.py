@@ -16,7 +16,7 @@ from dev.host import PROJECT, DevError, run, succeeds
 from tests.images.https import serving
 from tests.images.pgdg import repository
 from tests.postgres.backup.extensions.samples import COMMON, SAMPLES
-from tests.postgres.major_upgrade.test_upgrade_volume import VOLUME, Volume
+from tests.postgres.major_upgrade.volume import VOLUME, Volume
 
 pytestmark = pytest.mark.timeout(2400)  # The first test may have to compile Debian's 18.
 
