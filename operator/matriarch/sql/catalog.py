@@ -32,6 +32,13 @@ _TABLES = """
     ORDER BY n.nspname, c.relname
 """
 
+COLUMN_NAMES = f"""
+    SELECT nspname, relname, attname
+    FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE {USER_TABLE} AND attnum > 0 AND NOT attisdropped
+"""  # noqa: S608 - made of constants
+"""SQL query for the columns of all users' tables, for code that runs in the server."""
+
 IN_TREES = """
     c.relpersistence <> 't' AND c.oid = ANY (ARRAY(
         WITH RECURSIVE tree (oid) AS (

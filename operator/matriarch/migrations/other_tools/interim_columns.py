@@ -16,6 +16,7 @@ from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.restored_copy import Copy
 from matriarch.migrations.statements import parse_name, split_clauses, split_statements
 from matriarch.postgres.sql import quote
+from matriarch.sql.catalog import COLUMN_NAMES
 from matriarch.sql.server import Server
 
 _SEEN = "matriarch_seen"
@@ -23,8 +24,7 @@ _SEEN = "matriarch_seen"
 _SQLITE_SCHEMA = f"SELECT name, sql FROM sqlite_master WHERE type = 'table' AND rootpage > 0 AND name <> '{_SEEN}'"
 _POSTGRESQL_SCHEMA = f"""
     SELECT regexp_replace(nspname || '.' || relname, '^public[.]', ''), attname
-    FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'p') AND attnum > 0 AND NOT attisdropped AND nspname !~ '^(pg_|{_SEEN})'
+    FROM ({COLUMN_NAMES}) columns WHERE nspname <> '{_SEEN}'
 """
 _POSTGRESQL_SETUP = f"""
     CREATE SCHEMA {_SEEN} CREATE TABLE columns (relation text, name text, UNIQUE (relation, name));
