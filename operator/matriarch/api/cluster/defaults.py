@@ -15,6 +15,8 @@ from matriarch.api.cluster.replica import SourceArchive
 from matriarch.api.cluster.rules import never_primary
 from matriarch.api.cluster.spec import DatabaseClusterSpec
 from matriarch.common.units import quantity
+from matriarch.postgres.config.pgbouncer_parameters import fold_into_fields
+from matriarch.postgres.config.reserved_parameters import without_low_limits
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 
 RETENTION_DAYS = 30
@@ -160,9 +162,10 @@ def sync_rule(spec: DatabaseClusterSpec) -> SyncRule:
 
 def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
     """Return the effective pooler settings, or None without a pooler."""
-    asked = spec.pooler
-    if asked is None:
+    if spec.pooler is None:
         return None
+    fields = spec.pooler.model_dump(by_alias=True, exclude_none=True, exclude={"resources", "scheduling"})
+    asked = spec.pooler.model_construct(**fold_into_fields(fields))
     pause = asked.pause_timeout_milliseconds or 3_000
     return PoolerDefaults(
         suffixes=("rw", "ro") if asked.mode == "both" else (asked.mode or "rw",),
@@ -260,7 +263,7 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
         health_interval_milliseconds=(health.interval_milliseconds if health else None) or 10_000,
         health_timeout_milliseconds=min((health.timeout_milliseconds if health else None) or 5_000, LONGEST_LOOK),
         sync_interval_milliseconds=(replication.sync_interval_milliseconds if replication else None) or 30_000,
-        parameters=dict(spec.parameters or {}),
+        parameters=without_low_limits(spec.parameters or {}),
         superuser_access=bool(spec.superuser_access),
         database=(spec.bootstrap.database if spec.bootstrap else None) or "app",
         owner=(spec.bootstrap.owner if spec.bootstrap else None) or "app",

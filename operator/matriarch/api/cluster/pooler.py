@@ -10,7 +10,7 @@ from matriarch.api.cluster.postgresql import Parameters
 from matriarch.api.cluster.scheduling import Scheduling
 from matriarch.api.model import Model, Rule
 from matriarch.api.quantities import RESOURCES, Amount
-from matriarch.postgres.config.pgbouncer_parameters import SETTABLE
+from matriarch.postgres.config.pgbouncer_parameters import ALIASES, SETTABLE
 
 Milliseconds = Annotated[int, Field(ge=100, le=86_400_000)]
 
@@ -78,7 +78,8 @@ class Pooler(Model):
     3000. Of no benefit in `session` mode.
     """
     parameters: Parameters | None = Field(
-        default=None, description=f"PgBouncer settings: {', '.join(f'`{name}`' for name in SETTABLE)}."
+        default=None,
+        description=f"PgBouncer settings: {', '.join(f'`{name}`' for name in sorted(SETTABLE | ALIASES))}.",
     )
     resources: PoolerResources | None = None
     scheduling: Scheduling | None = None

@@ -21,6 +21,7 @@ from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
 from matriarch.postgres.config.pgbouncer_parameters import setting_problem
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
+from matriarch.postgres.config.tls_parameters import lacks_ecdsa_cipher
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
@@ -146,6 +147,13 @@ def _advice(b: Blueprint) -> list[str]:
         found.append(
             "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
             "can fill it, which stops writes."
+        )
+    if _number(b.defaults, "max_wal_size") * 2**20 > quantity(b.cluster.spec.storage.size) / 2:
+        found.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
+    if b.cluster.spec.tls is None and lacks_ecdsa_cipher(b.defaults.parameters):
+        found.append(
+            "ssl_ciphers has no cipher for the cluster's ECDSA certificate, so TLS 1.2 clients cannot connect: "
+            "add ECDHE-ECDSA-AES256-GCM-SHA384."
         )
     if (archive := b.defaults.wal_archive) is not None and not archive.waits:
         found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))

@@ -14,7 +14,14 @@ from decimal import Decimal
 
 from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
 from matriarch.postgres.config.parameter_rules import special_problem
-from matriarch.postgres.config.reserved_parameters import ALSO_IN_FORCE, IN_FORCE, OWNED, refusal
+from matriarch.postgres.config.reserved_parameters import (
+    ALSO_IN_FORCE,
+    IN_FORCE,
+    LOG_FILE_SETTINGS,
+    MIN_REPLICATION_LIMIT,
+    OWNED,
+    refusal,
+)
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
 from matriarch.postgres.config.tls_parameters import tls_problem
 
@@ -22,8 +29,8 @@ __all__ = ["OWNED", "Change", "Finding", "catalogue", "change", "merge", "needs_
 
 FLOORS: Mapping[str, tuple[int, str]] = {
     "max_connections": (20, "the operator and the superuser need some connections"),
-    "max_wal_senders": (20, "replication and cloning need WAL senders"),
-    "max_replication_slots": (20, "every instance keeps a slot for each of the others"),
+    "max_wal_senders": (MIN_REPLICATION_LIMIT, "replication and cloning need WAL senders"),
+    "max_replication_slots": (MIN_REPLICATION_LIMIT, "every instance keeps a slot for each of the others"),
     "superuser_reserved_connections": (4, "the agent's probes must connect when clients use all other connections"),
     "max_slot_wal_keep_size": (64, "a replica would be re-cloned after every restart under load"),
     "min_wal_size": (32, "PostgreSQL does not start with less than two segments of 16MB"),
@@ -119,7 +126,9 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
 
 def _is_in_force(parameter: Parameter, value: str) -> bool:
     values = [table[parameter.name] for table in (IN_FORCE, ALSO_IN_FORCE) if parameter.name in table]
-    return parameter.problem(value) is None and any(not _differs(parameter, value, each) for each in values)
+    if parameter.problem(value):
+        return False
+    return parameter.name in LOG_FILE_SETTINGS or any(not _differs(parameter, value, each) for each in values)
 
 
 def _check_unknown(name: str, value: str, known: Mapping[str, Parameter], version: str) -> Finding | None:

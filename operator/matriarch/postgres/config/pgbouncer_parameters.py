@@ -9,6 +9,7 @@ import difflib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from matriarch.postgres.config.tls_parameters import CURVES
 
@@ -17,6 +18,21 @@ from matriarch.postgres.config.tls_parameters import CURVES
 class ValueForm:
     pattern: str
     description: str
+
+
+@dataclass(frozen=True, slots=True)
+class FieldAlias:
+    """A numeric field of `spec.pooler` that can also be set by PgBouncer's name. The range is in PgBouncer's unit."""
+
+    field: str
+    minimum: float = 0.1
+    maximum: float = 86_400
+
+    def parse(self, value: str) -> int | None:
+        """Return the value in the field's unit, or None if it is invalid."""
+        form, scale = (_SECONDS, 1000) if self.field.endswith("Milliseconds") else (_COUNT, 1)
+        is_valid = re.fullmatch(form.pattern, value, re.ASCII) and self.minimum <= float(value) <= self.maximum
+        return round(float(value) * scale) if is_valid else None
 
 
 _ON = ("1", "on", "true", "yes")
@@ -49,35 +65,60 @@ SETTABLE = {
     "stats_period": _PERIOD,
     "track_extra_parameters": _NAMES,
 }
+ALIASES = {
+    "default_pool_size": FieldAlias("maxConnections", 1, 1000),
+    "max_client_conn": FieldAlias("maxClients", 1, 50_000),
+    "min_pool_size": FieldAlias("minConnections", 0, 1000),
+    "query_wait_timeout": FieldAlias("acquireTimeoutMilliseconds"),
+    "server_connect_timeout": FieldAlias("connectTimeoutMilliseconds"),
+    "server_idle_timeout": FieldAlias("idleTimeoutMilliseconds"),
+    "server_lifetime": FieldAlias("lifetimeMilliseconds"),
+}
 READ_AT_START = ("track_extra_parameters",)
 """A reload ignores these, so a change must replace the Pods."""
 
 _ALWAYS_LISTED = {"ignore_startup_parameters": "extra_float_digits", "track_extra_parameters": "IntervalStyle"}
+_IN_FORCE = {"client_tls_sslmode": "require", "server_tls_sslmode": "verify-full"}
 _SPEC_FIELDS = {
     "client_tls_ciphers": "parameters.ssl_ciphers",
     "client_tls_ecdhcurve": "parameters.ssl_ecdh_curve",
     "client_tls_protocols": "parameters.ssl_min_protocol_version",
-    "default_pool_size": "pooler.maxConnections",
-    "max_client_conn": "pooler.maxClients",
-    "min_pool_size": "pooler.minConnections",
     "pool_mode": "pooler.poolMode",
-    "query_wait_timeout": "pooler.acquireTimeoutMilliseconds",
-    "server_connect_timeout": "pooler.connectTimeoutMilliseconds",
-    "server_idle_timeout": "pooler.idleTimeoutMilliseconds",
-    "server_lifetime": "pooler.lifetimeMilliseconds",
     "server_reset_query": "pooler.resetSessions",
     "server_reset_query_always": "pooler.resetSessions",
 }
 
 
+def fold_into_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return `spec.pooler` with aliases moved to their fields, and without parameters that repeat a value in force.
+
+    Invalid and contradicting values stay in `parameters`, where `setting_problem()` refuses them.
+    """
+    folded, remaining = dict(fields), {}
+    in_force = _IN_FORCE | {"pool_mode": fields.get("poolMode", "transaction")}
+    for name, value in fields.get("parameters", {}).items():
+        alias = ALIASES.get(name)
+        if alias and (number := alias.parse(value)) is not None and fields.get(alias.field, number) == number:
+            folded[alias.field] = number
+        elif in_force.get(name) != value:
+            remaining[name] = value
+    return folded | {"parameters": remaining}
+
+
 def setting_problem(name: str, value: str) -> str | None:
-    """Return why the setting is refused, or None if it is valid."""
+    """Return why a setting that `fold_into_fields()` left is refused, or None if it is valid."""
     if form := SETTABLE.get(name):
         is_valid = re.fullmatch(form.pattern, value, re.ASCII | re.IGNORECASE)
         return None if is_valid else f"{name} must be {form.description}, not {value!r}"
+    if alias := ALIASES.get(name):
+        if alias.parse(value) is None:
+            return f"{name} must be a number from {alias.minimum} to {alias.maximum}, not {value!r}"
+        return f"{name} contradicts spec.pooler.{alias.field}: remove one of them"
+    if name in _IN_FORCE:
+        return f"{name} is managed by Matriarch: remove it, or set it to {_IN_FORCE[name]}"
     if name in _SPEC_FIELDS:
         return f"{name} is managed by Matriarch: set spec.{_SPEC_FIELDS[name]} instead"
-    close = difflib.get_close_matches(name, SETTABLE, n=1, cutoff=0.85)
+    close = difflib.get_close_matches(name, [*SETTABLE, *ALIASES], n=1, cutoff=0.85)
     hint = f"did you mean {close[0]}?" if close else "kubectl explain dbc.spec.pooler.parameters lists those that are"
     return f"{name} is not a supported setting: {hint}"
 

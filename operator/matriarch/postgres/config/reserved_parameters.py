@@ -197,7 +197,25 @@ IN_FORCE: Mapping[str, str] = {
 A spec may repeat them. That has no effect: agents do not receive them, and still deviate where they must, as on a
 delayed replica. Paths in the container and values that differ between instances are left out.
 """
-ALSO_IN_FORCE: Mapping[str, str] = {"wal_sender_timeout": "5s"}  # between instances
+ALSO_IN_FORCE: Mapping[str, str] = {
+    "archive_mode": "on",  # `always` includes it
+    "wal_level": "replica",  # `logical` includes it
+    "wal_sender_timeout": "5s",  # between instances
+}
+LOG_FILE_SETTINGS = (
+    "log_directory", "log_file_mode", "log_filename", "log_rotation_age", "log_rotation_size",
+    "log_truncate_on_rotation",
+)  # fmt: skip
+"""Accepted at any valid value, because PostgreSQL ignores them while `logging_collector` is off."""
+
+MIN_REPLICATION_LIMIT = 20
+
+
+def without_low_limits(parameters: Mapping[str, str]) -> dict[str, str]:
+    """Drop replication limits that are too low for a cluster, such as PostgreSQL's 10. The higher defaults apply."""
+    too_low = {str(number) for number in range(1, MIN_REPLICATION_LIMIT)}
+    limits = ("max_wal_senders", "max_replication_slots")
+    return {name: value for name, value in parameters.items() if name not in limits or value not in too_low}
 
 
 def refusal(name: str) -> str:

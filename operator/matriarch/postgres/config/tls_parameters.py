@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import ssl
+from collections.abc import Mapping
 
 CURVES = ("prime256v1", "secp384r1", "secp521r1")
 _POST_QUANTUM = "X25519MLKEM768"
@@ -34,6 +35,14 @@ def tls_problem(name: str, value: str) -> str | None:
         case "ssl_ciphers":
             return _ciphers_problem(value)
     return None
+
+
+def lacks_ecdsa_cipher(parameters: Mapping[str, str]) -> bool:
+    """Return whether TLS 1.2 is allowed, but with no cipher that works with an ECDSA certificate."""
+    selection = parameters.get("ssl_ciphers")
+    if not selection or parameters.get("ssl_min_protocol_version", "").lower() == "tlsv1.3":
+        return False
+    return _ciphers_problem(selection) is None and not any("ECDSA" in name for name in _ciphers(selection))
 
 
 def _list_problem(value: str, allowed: tuple[str, ...]) -> str | None:

@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
 from matriarch.postgres.config.parameter_rules import LANGUAGES
 from matriarch.postgres.config.parameters import Change, change, merge, needs_restart, validate
-from matriarch.postgres.config.reserved_parameters import GROUPS, IN_FORCE, OWNED
+from matriarch.postgres.config.reserved_parameters import GROUPS, IN_FORCE, LOG_FILE_SETTINGS, OWNED
 
 GOOD = [
     {},
@@ -316,7 +316,7 @@ def test_parameters_are_checked_by_version(parameters: dict[str, str], on_17: li
     assert [[f.reason for f in validate(parameters, version)] for version in ("17", "18")] == [on_17, on_18]
 
 
-@pytest.mark.parametrize("name", sorted(OWNED))
+@pytest.mark.parametrize("name", sorted(OWNED.keys() - LOG_FILE_SETTINGS))
 def test_a_managed_parameter_is_accepted_only_at_the_value_in_force(name: str) -> None:
     assert [f.reason for value in ("x", "7") for f in validate({name: value}, "18")] == ["OwnedParameter"] * 2
     if name in IN_FORCE:
