@@ -86,7 +86,7 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
     uv = shutil.which("uv", path=Path(sys.executable).parent) or "uv"
     run(uv, "build", "--quiet", "--wheel", "--no-create-gitignore", "--out-dir", out, PROJECT, timeout=300)
     manifests = run(kubectl, "kustomize", PROJECT / "manifests/base", timeout=120)
-    (out / "install.yaml").write_text(pin_manifests(manifests, pins))
+    (out / "install.yaml").write_text(pin_manifests(manifests, pins, release.version))
     (out / "images.txt").write_text("".join(f"{pin}\n" for pin in pins.values()))
     run("tar", "-czf", out / "samples.tar.gz", "-C", PROJECT, "manifests/samples", timeout=60)
     chart = _package_chart(helm, release, out)
@@ -94,14 +94,15 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
     run(helm, "push", chart, f"oci://{release.registry}/charts", *release.helm_options, timeout=300)
 
 
-def pin_manifests(manifests: str, pins: Mapping[str, str]) -> str:
-    """Replace the local image names in the output of `manifests/base`."""
+def pin_manifests(manifests: str, pins: Mapping[str, str], version: str) -> str:
+    """Replace the local image names and the version label in the output of `manifests/base`."""
     local = {name: f"{LOCAL_REGISTRY}/{name}:{__version__}" for name in release_images.RECIPES}
     for old, new in ((local["operator"], pins["operator"]), (_postgres_setting(local), _postgres_setting(pins))):
         if old not in manifests:
             raise DevError(f"manifests/base does not name {old}; set its images to the version {__version__}")
         manifests = manifests.replace(old, new)
-    return manifests
+    label = "app.kubernetes.io/version"
+    return manifests.replace(f"{label}: {__version__}\n", f"{label}: {version}\n")
 
 
 def _postgres_setting(images: Mapping[str, str]) -> str:
