@@ -1485,10 +1485,11 @@ spec:
                       type: integer
                     parameters:
                       description: 'PgBouncer settings: `application_name_add_host`, `cancel_wait_timeout`, `client_idle_timeout`,
-                        `client_login_timeout`, `idle_transaction_timeout`, `ignore_startup_parameters`, `log_connections`,
-                        `log_disconnections`, `log_pooler_errors`, `log_stats`, `max_db_connections`, `max_prepared_statements`,
-                        `max_user_connections`, `query_timeout`, `reserve_pool_size`, `reserve_pool_timeout`, `server_check_delay`,
-                        `server_fast_close`, `server_round_robin`, `stats_period`, `track_extra_parameters`.'
+                        `client_login_timeout`, `default_pool_size`, `idle_transaction_timeout`, `ignore_startup_parameters`,
+                        `log_connections`, `log_disconnections`, `log_pooler_errors`, `log_stats`, `max_client_conn`, `max_db_connections`,
+                        `max_prepared_statements`, `max_user_connections`, `min_pool_size`, `query_timeout`, `query_wait_timeout`,
+                        `reserve_pool_size`, `reserve_pool_timeout`, `server_check_delay`, `server_connect_timeout`, `server_fast_close`,
+                        `server_idle_timeout`, `server_lifetime`, `server_round_robin`, `stats_period`, `track_extra_parameters`.'
                       maxProperties: 200
                       type: object
                       additionalProperties:

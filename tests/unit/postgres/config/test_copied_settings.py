@@ -4,9 +4,19 @@ import json
 
 import pytest
 
+from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.cluster.spec import desired_cluster, findings
+from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
-from tests.unit.resources.test_pooler import blueprint, settings
+from matriarch.resources.pooler import settings
+from tests.api_manifests import manifest
+
+
+def blueprint(pooler, **spec):
+    resource = manifest("DatabaseCluster", {"storage": {"size": "1Gi"}, "pooler": pooler, **spec})
+    cluster = DatabaseCluster.model_validate(resource)
+    return Blueprint(cluster, fill(cluster.metadata.name, cluster.spec), "postgres:1")
 
 
 def refused(pooler=None, **parameters):
@@ -53,8 +63,10 @@ def test_pool_settings_take_pgbouncers_names():
         "client_tls_sslmode": "require",
     }
     assert refused({"parameters": copied}) == []
-    assert copied.items() <= dict(settings(parameters=copied)).items()
-    (advice,) = desired_cluster(blueprint({"parameters": copied})).advice
+    b = blueprint({"parameters": copied})
+    lines = settings(b, b.defaults.pooler, "rw").splitlines()
+    assert {f"{name} = {value}" for name, value in copied.items()} <= set(lines)
+    (advice,) = desired_cluster(b).advice
     assert "120 connections" in advice
 
 
