@@ -5,7 +5,7 @@
 Plain PostgreSQL has the same image, nodes, requests, volumes, settings and two standbys of which one must have every
 commit on disk. The same client pod runs pgbench against both in turn, in pairs whose order alternates; each pair gives
 one ratio, and the median of the ratios counts: what else happens on the machine meets both halves of a pair alike. Then
-nothing runs, and the memory (Pss) and the processor time of all Matriarch processes in each Pod are taken.
+nothing runs, and the memory (Pss) and the CPU time of all Matriarch processes in each Pod are measured.
 Progress goes to stderr. The last line of stdout is one JSON object; `error` in it says what ended the pairs early.
 """
 
