@@ -165,8 +165,9 @@ class WalRepository:
 
         for body in (manifest.body for manifest in read_catalog(self._store, is_new).manifests):
             self._backup_starts[body.id] = parse_lsn(body.physical.start_lsn) if body.physical else None
+        self._backup_starts = {key: start for key, start in self._backup_starts.items() if key in listed}
         oldest = next((name.start for name in self._segments("wal")), None)
-        return min(filter(None, (oldest, *map(self._backup_starts.get, listed))), default=None)
+        return min(filter(None, (oldest, *self._backup_starts.values())), default=None)
 
     def _segments(self, folder: str, after: str = "") -> Iterator[WalName]:
         for entry in self._store.list(folder, after=after):

@@ -85,3 +85,13 @@ def test_only_the_padding_after_a_switch_is_zeroed(data: DataFolder, last_record
     recycled = clean[: 4 * PAGE_SIZE].ljust(SEGMENT_SIZE, b"o")
     data.write(name.text, recycled)
     assert WalDirectory(data.root).read(name) == (clean if last_record == SWITCH else recycled)
+
+
+def test_deleted_backups_are_not_kept_in_memory(tmp_path: Path) -> None:
+    store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
+    repository = vault(store)
+    old, new = (add(store, age, kind="physical", physical=PHYSICAL) for age in (1, 0))
+    start = repository.retained_from()
+    store.delete(old.key)
+    assert repository.retained_from() == start
+    assert list(repository._backup_starts) == [new.body.id]
