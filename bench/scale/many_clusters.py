@@ -210,8 +210,11 @@ async def _reactions(bench: Bench, places: Sequence[Place], count: int) -> Figur
         spec = {"parameters": {"work_mem": f"{4096 + uuid.uuid4().int % 100_000}kB"}}
         began = time.monotonic()
         changed = await kube.patch("DatabaseCluster", namespace, name, {"spec": spec})
+        patching = time.monotonic() - began
         await _observed(kube, namespace, name, changed["metadata"]["generation"])
-        return time.monotonic() - began
+        if (seconds := time.monotonic() - began) > CHANGE_INTERVAL:
+            say(f"change {number} took {seconds:.2f} s, of which the API server needed {patching:.2f} s to accept it")
+        return seconds
 
     say(f"measuring the reaction to {count} changes")
     return _percentiles(await asyncio.gather(*map(change, range(count))))
