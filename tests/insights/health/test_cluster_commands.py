@@ -45,6 +45,7 @@ def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
         f"{PLAIN}/history": (200, to_document(History(10, (point,)))),
         f"{PLAIN}/inspect/size": (200, to_document(Inspection("size", ("name", "sizeBytes"), (("app", 2048),)))),
         f"{RESOURCES}/backups": (200, {"metadata": {"resourceVersion": "1"}, "items": []}),
+        f"{RESOURCES}/restores": FORBIDDEN,
         f"{RESOURCES}/migrations": FORBIDDEN,
     }
 

@@ -16,7 +16,8 @@ _MONITORING = re.compile(
         namespace|attribute|constraint|locks|settings|extension|proc|roles|replication|sequence|type|prepared|depend|
         ls_|am\b|auth|cast|collation|conversion|db_role|default_acl|event_trigger|foreign_|inherits|init_privs|language|
         largeobject|opclass|operator|opfamily|options_to|partitioned|publication|rewrite|subscription|tablespace|
-        transform|ts_))
+        transform|ts_|aggregate|amop|amproc|attrdef|available_ext|description|enum|parameter_acl|polic|range|seclabel|
+        shde|shseclabel|trigger|user_mapping))
       | \bpg_(?:is_in_recovery|has_role|database_size|export_snapshot|control_system|get_\w+def)\b | hypopg
       | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting|current_schemas?|has_\w+_privilege|to_reg\w+)\(
       | ^SELECT\ pg_catalog\.(?!pg_sleep|pg_advisory|nextval)(?!.*\bfrom\b)
