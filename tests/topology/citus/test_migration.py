@@ -84,6 +84,7 @@ async def test_codepal(servers: Servers, tmp_path: Path) -> None:
     assert len((await migrate("20250901000000_teams", TEAMS)).applied) == 2
     assert await servers.value("co", 'SELECT count(*) FROM "Comment" JOIN "Project" p ON p.id = "projectId"') == 20
     assert await servers.value("co", 'INSERT INTO "Team" DEFAULT VALUES RETURNING id', as_owner=True) == 2
+    assert await servers.value("co", 'UPDATE "Team" SET plan = plan WHERE id = 2 RETURNING plan::text') == "free"
     await servers.sql("co", """DELETE FROM "Comment" """, as_owner=True)
     await servers.sql("co", """DELETE FROM "Project" WHERE id = '1'""", as_owner=True)
     assert await servers.value("co", 'SELECT count(*) FROM "ProjectFile"') == 19

@@ -47,7 +47,10 @@ _INSTALL = """
 """
 # Prisma casts every enum to and from text, and Citus accepts only immutable functions in RETURNING and ON CONFLICT.
 # These casts give the same result on every shard. They stay STABLE there, so no index on a shard can depend on them.
-_ENUM_CASTS = "SELECT oid FROM pg_proc WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'"
+_ENUM_CASTS = """
+    SELECT format('SET LOCAL citus.enable_ddl_propagation = off; ALTER FUNCTION pg_catalog.%I IMMUTABLE', proname)
+    FROM pg_proc WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'
+"""
 
 
 def parameters(role: Role) -> Mapping[str, str]:
@@ -90,8 +93,8 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     await _install(coordinator, topology.members[0])
     if not topology.converting:
         await ddl_guard.install(coordinator, topology)
-    for (function,) in await coordinator.fetch(_ENUM_CASTS):
-        await coordinator.execute("UPDATE pg_proc SET provolatile = 'i' WHERE oid = $1", function)
+    for (statement,) in await coordinator.fetch(_ENUM_CASTS):
+        await coordinator.execute(statement)
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
     await update_addresses(coordinator, topology, nodes)
