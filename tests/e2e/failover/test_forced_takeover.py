@@ -54,7 +54,8 @@ def test_two_instances_of_which_one_led_alone_and_is_lost(
     away, at = pair.node_of(left), pair.node_of(lost)
     nodes.cut(away)
     try:
-        wait_condition(pair, "SyncDegraded", "Alone", status="True")
+        # If the operator ran on that node, its standby takes over after 45 s.
+        wait_condition(pair, "SyncDegraded", "Alone", status="True", timeout=120)
         pair.database().execute("INSERT INTO kept VALUES ('alone')")
         assert "[PrimaryServes]" in _force(pair, left)[1]
         if comes_back:

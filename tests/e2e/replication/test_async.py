@@ -71,7 +71,8 @@ def test_a_primary_that_stays_away_is_replaced_and_the_loss_is_said(
     seen = Bench(events, nodes, artifacts / "load").run(FAULTS["node-cut"])
     assert not seen.gap.open_end
     assert seen.gap.seconds > 10, "before that the old primary may still be there"
-    assert events.primary != before
+    # The status lags if the operator ran on the same node.
+    wait("another primary", lambda: events.status().get("primary") not in (None, before) or None, timeout=90)
     said = wait_condition(events, "PossibleLoss", "AsyncFailover", status="True")
     assert before in said["message"]
     epoch = said["message"].split("loss-seen=")[1].split()[0]
