@@ -86,6 +86,7 @@ def recover(
     for first, second in (("--as", "--in-place"), ("--backup", "--restore-file")):
         if arguments[first] and arguments[second]:
             usage(f"Specify either {first} or {second}.")
+    arguments["--from"] = arguments.pop("--backup")  # its key in stored journals
 
     async def plan(kube: PodClient, here: str) -> Plan:
         return plan_recovery(request, await diagnose(kube, here, request))
