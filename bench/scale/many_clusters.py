@@ -232,6 +232,8 @@ async def measure_healthy(bench: Bench, count: int) -> Figures:
         figures |= await _steady_state(bench, controller)
         figures["ready"] = len(await _ready(bench.fleet.kube))
         figures["reaction_s"] = await _reactions(bench, list(bench.fleet.clusters), bench.changes)
+        bench.fleet.is_paused = True  # On two CPUs, the API server's work on Leases delays everything else.
+        figures["reaction_without_renewals_s"] = await _reactions(bench, list(bench.fleet.clusters), bench.changes)
         return figures | {"peak_rss_mib": controller.memory_mib("VmHWM")}
 
 

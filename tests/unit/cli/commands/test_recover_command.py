@@ -56,6 +56,12 @@ def test_times_are_read_as_typed(tmp_path: Path, started: list[dict[str, object]
     assert started[0]["--restore-file"] == {"source": {"store": {"asOf": "2026-03-01T14:05:00Z"}}}
 
 
+@pytest.mark.parametrize("option", ["--backup", "--from"])
+def test_the_journal_keeps_the_released_key(option: str, started: list[dict[str, object]]) -> None:
+    assert exit_code("corruption", option, "nightly") == 0
+    assert {key: value for key, value in started[0].items() if value} == {"--from": "nightly"}
+
+
 def test_a_second_isolation_remembers_the_original_access() -> None:
     saved = {BEFORE_ISOLATION: '{"pgHba": null, "superuserAccess": true}'}
     cluster = {"metadata": {"annotations": saved}, "spec": {"pgHba": REJECT_CLIENTS}}
