@@ -363,8 +363,9 @@ BUILT = {
     ("apply_status", "DatabaseRole"),  # role/
     ("apply_status", "SearchIndex"),  # search/
     ("apply_status", "Import"),  # online_import/
-    ("patch", "Database"),  # its finalizer
-    ("patch", "DatabaseRole"),  # its finalizer
+    ("apply_status", "BackupSchedule"),  # schedule/
+    ("apply_status", "Migration"),  # migration/
+    *(("patch", kind) for kind in ("Database", "DatabaseRole", "Import", "SearchIndex")),  # their finalizers
     ("list", "NetworkPolicy"),  # kube/security_facts.py
     ("get", "StorageClass"),  # kube/security_facts.py
 }
