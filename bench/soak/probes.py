@@ -23,6 +23,8 @@ from matriarch.resources.pod import _DEFAULT_REQUESTS as INSTANCE_REQUESTS
 Values = dict[str, float]
 
 JOB_LABEL = "matriarch.dev/job"
+PINNED_JOB_MIB = 128
+"""A Job that is pinned to a node requests nothing, so that a full node cannot block it. A LimitRange restores this."""
 STORE_FOLDERS = ("wal", "physical", "manifests", "tombstones")
 
 
@@ -56,7 +58,7 @@ class Probes:
             requests = (
                 INSTANCE_REQUESTS if kind == "database" else pod["spec"]["containers"][0]["resources"]["requests"]
             )
-            values[f"request_mib/{kind}"] = float(quantity(requests["memory"])) / MEBIBYTE
+            values[f"request_mib/{kind}"] = float(quantity(requests["memory"])) / MEBIBYTE or PINNED_JOB_MIB
             values[f"pod_mib/{kind}"] = max(values[f"pod_mib/{kind}"], total)
             values["failures/restarts"] += sum(c["restartCount"] for c in pod["status"]["containerStatuses"])
         return values

@@ -74,7 +74,7 @@ BOUNDS: Mapping[str, Bound] = {  # the first matching pattern applies
     "files/*/postgres": Level(100),  # summed over the backends, whose number varies
     "files/*": Level(2),
     "objects/drill-*": Ceiling(1, 0.1, 24 * 60 + 10),  # kept for a day
-    "objects/job": Ceiling(6, 1.5, 65),  # three for each backup, kept for an hour
+    "objects/job": Ceiling(10, 1.5, 65),  # three for each backup, kept for an hour; set-up leaves up to seven
     "objects/pod": Ceiling(15, 1.5, 65),
     "objects/event": Ceiling(300, 30, 65),
     "objects/*": Level(2),
