@@ -90,7 +90,7 @@ def inspect_backups(
         own, chain = inspect(manifest.body.id), chain_of(manifest.body.id, parents)
         if isinstance(chain, str):
             gone = Defect(DefectKind.INCOMPLETE, f"it builds on {chain}, which is gone", is_inherited=True)
-            yield StoredBackup(manifest, (*own.defects, gone), opens=False)
+            yield StoredBackup(manifest, (gone, *own.defects), opens=False)
             continue
         ancestors = [inspect(backup_id) for backup_id in chain[1:]]
         inherited = [
