@@ -141,7 +141,9 @@ def shop(ground: dev_cluster.Ground, kubectl: Kubectl, shop_namespace: str) -> S
     )
     cluster.wait_ready()
     insert = f"INSERT INTO orders (note) SELECT md5(g::text) FROM generate_series(1, {ROWS // 2}) g"
-    cluster.database().execute(f"CREATE TABLE orders (id serial PRIMARY KEY, note text); {insert}")
+    # A replica that replays a vacuum of a damaged page crashes, which resets its count of checksum failures.
+    table = "CREATE TABLE orders (id serial PRIMARY KEY, note text) WITH (autovacuum_enabled = false)"
+    cluster.database().execute(f"{table}; {insert}")
     Inside(cluster, cluster.primary).sql(
         """CREATE EXTENSION pg_buffercache; CREATE ROLE "report ""er""; --" LOGIN PASSWORD 'stolen'"""
     )
