@@ -38,6 +38,7 @@ async def test_only_writes_close_segments(tools, far, monkeypatch):
     monkeypatch.setattr(source_follower, "ARCHIVE_IDLE_LIMIT", 70 * SECOND)
     command = f"{CLIENT} --socket {home.member.paths.run}/archive.sock push %p %f"
     monkeypatch.setitem(settings._ARCHIVE["on"], "archive_command", command)
+    monkeypatch.setitem(settings._ARCHIVE["on"], "autovacuum", "off")  # Its first rounds write to the new catalogs.
     home.instance.settings.applied = None
     canary = asyncio.create_task(run_canary(home.instance.server))
     try:

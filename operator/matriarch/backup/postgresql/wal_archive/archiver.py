@@ -142,6 +142,7 @@ class Archiver:
                 continue
             if until is not None and until > since and self._complete_until == since:
                 self._complete_until, self._last_at = until, time.time()
+                checked = until  # The agent's deadline also counts from this time, which can be seconds ago.
 
     def _store_idle_record(self) -> float | None:
         """Return the time in the new record, or None if there may be writes that are not archived."""
