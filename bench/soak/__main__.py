@@ -26,6 +26,7 @@ from typing import Any
 from bench.common.commandline import Ended, place, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
+from bench.soak import peaks
 from bench.soak.probes import Probes, Values
 from bench.soak.verdict import Sample, check_growth, check_requests, violations
 from bench.soak.workload import Workload, deploy
@@ -76,19 +77,20 @@ class Recorder:
         self.samples.append(Sample(minute, values))
         self.append({"minute": minute, "values": values, "errors": errors})
 
-    @contextmanager
-    def sampling(self, probes: Sequence[Callable[[], Values]]) -> Iterator[None]:
-        def repeat() -> None:
-            while not stop.wait(SAMPLE_SECONDS - time.monotonic() % SAMPLE_SECONDS):
-                self.sample(probes)
 
-        stop, thread = threading.Event(), threading.Thread(target=repeat, daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            thread.join(60)
+@contextmanager
+def repeating(action: Callable[[], None], seconds: float) -> Iterator[None]:
+    def repeat() -> None:
+        while not stop.wait(seconds - time.monotonic() % seconds):
+            action()
+
+    stop, thread = threading.Event(), threading.Thread(target=repeat, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(60)
 
 
 def soak(workload: Workload, probes: Probes, recorder: Recorder, minutes: int, results: dict[str, Any]) -> None:
@@ -112,7 +114,10 @@ def soak(workload: Workload, probes: Probes, recorder: Recorder, minutes: int, r
         steps: list[Callable[[], object]] = [workload.rotate, workload.drill, workload.switch_over, load.flowing]
         recorder.started = time.monotonic()
         try:
-            with recorder.sampling(probes.all):
+            with (
+                repeating(lambda: recorder.sample(probes.all), SAMPLE_SECONDS),
+                repeating(probes.peaks.sample, peaks.INTERVAL_SECONDS),
+            ):
                 for cycle in range(0, minutes, CYCLE_MINUTES):
                     for minute, action in enumerate(steps, cycle):
                         if max(minute, recorder.minute) < minutes:

@@ -12,6 +12,7 @@ from pathlib import Path
 from bench.cluster.throughput import MEBIBYTE, usage
 from bench.common.processes import Process, pod_processes
 from bench.insights.monitoring_overhead import addresses, scrape
+from bench.soak.peaks import PodPeaks
 from bench.soak.workload import NAMESPACE, SCHEDULE, SWITCHING, Workload
 from dev import install
 from dev.cluster import Nodes
@@ -34,6 +35,7 @@ class Probes:
         self._nodes, self._s3 = nodes.cluster.nodes, nodes.s3().client()
         self._log_sizes: dict[Path, int] = {}
         self._logged: Values = defaultdict(float)
+        self.peaks = PodPeaks()
         self.all = (self.processes, self.objects, self.store, self.api_requests, self.logs, self.monitors)
 
     def processes(self) -> Values:
@@ -42,14 +44,15 @@ class Probes:
         # The two instances that swap roles are named by role, because a primary needs more than a replica.
         roles = dict.fromkeys(SWITCHING, "replica") | {self._workload.cluster.status().get("primary", ""): "primary"}
         for pod in (*self._kubectl.list("pod", NAMESPACE), *self._kubectl.list("pod", install.NAMESPACE)):
-            if pod["status"]["phase"] != "Running":
+            name, uid, labels = (pod["metadata"][field] for field in ("name", "uid", "labels"))
+            if pod["status"]["phase"] == "Pending":
                 continue
-            name, labels, total = pod["metadata"]["name"], pod["metadata"]["labels"], 0.0
-            for process in pod_processes(pod["metadata"]["uid"]):
+            total = 0.0
+            for process in () if JOB_LABEL in labels else pod_processes(uid):
                 with contextlib.suppress(OSError, StopIteration):  # the process has exited
                     pss = usage(process.pid).pss / MEBIBYTE
                     total += pss
-                    if JOB_LABEL not in labels and (program := _program(process)):
+                    if program := _program(process):
                         series = f"{roles.get(name, name)}/{program}"
                         values[f"pss_mib/{series}"] += pss
                         values[f"files/{series}"] += len(list(Path(f"/proc/{process.pid}/fd").iterdir()))
@@ -59,8 +62,9 @@ class Probes:
                 INSTANCE_REQUESTS if kind == "database" else pod["spec"]["containers"][0]["resources"]["requests"]
             )
             values[f"request_mib/{kind}"] = float(quantity(requests["memory"])) / MEBIBYTE or PINNED_JOB_MIB
-            values[f"pod_mib/{kind}"] = max(values[f"pod_mib/{kind}"], total)
-            values["failures/restarts"] += sum(c["restartCount"] for c in pod["status"]["containerStatuses"])
+            if peak := max(total, self.peaks.mib.get(uid, 0)):
+                values[f"pod_mib/{kind}"] = max(values[f"pod_mib/{kind}"], peak)
+            values["failures/restarts"] += sum(c["restartCount"] for c in pod["status"].get("containerStatuses", ()))
         return values
 
     def objects(self) -> Values:

@@ -1,10 +1,12 @@
 """The soak's verdict, its records, and its changes to the production sample."""
 
 import json
+import uuid
 
 import pytest
 
 from bench.soak.__main__ import Recorder
+from bench.soak.peaks import PodPeaks
 from bench.soak.verdict import BOUNDS, Check, Sample, check_growth, check_requests, violations
 from bench.soak.workload import manifests
 from matriarch.api.backup.schedule import BackupScheduleSpec
@@ -67,3 +69,21 @@ def test_the_manifests_have_only_known_fields():
     for model, manifest in zip(models, manifests("http://127.0.0.1:7070", "soak"), strict=True):
         parsed = model.model_validate(manifest["spec"])
         assert parsed.model_dump(by_alias=True, exclude_unset=True).keys() == manifest["spec"].keys()
+
+
+def test_the_peak_of_a_new_pod_outlasts_its_processes(tmp_path):
+    def process(pid, pod, mib):
+        folder = tmp_path / str(pid)
+        folder.mkdir(exist_ok=True)
+        (folder / "cgroup").write_text(f"0::/kubepods/burstable/pod{pod}/container\n")
+        (folder / "smaps_rollup").write_text(f"Pss: {mib * 1024} kB\n" if mib else "")
+        (folder / "stat").write_text(f"{pid} (python)" + " 0" * 20)
+
+    instance, job = (str(uuid.UUID(int=number)) for number in (1, 2))
+    process(1, instance, 200)
+    peaks = PodPeaks(tmp_path)
+    for first, second in ((10, 0), (40, 30), (50, 0), (0, 0)):
+        process(2, job, first)
+        process(3, job, second)
+        peaks.sample()
+    assert peaks.mib == {job: 70}
