@@ -173,13 +173,13 @@ class Database:
         async def connected() -> Any:
             import asyncpg
 
-            # kube-proxy may take a second to lead to a primary that is ready already. What was sent before goes astray:
-            # the kernel keeps a connection on the way that its first packet took.
+            # kube-proxy can lag behind a new primary. Until it catches up, a connection gets no response, or reaches
+            # the old primary, which refuses it.
             until = asyncio.get_running_loop().time() + 15
             while True:
                 try:
                     return await asyncpg.connect(self.uri, timeout=10)
-                except (ConnectionRefusedError, TimeoutError):
+                except (ConnectionRefusedError, TimeoutError, asyncpg.CannotConnectNowError):
                     if asyncio.get_running_loop().time() > until:
                         raise
                 await asyncio.sleep(0.1)
