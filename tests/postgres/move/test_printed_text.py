@@ -46,7 +46,7 @@ def test_postgresql_prints_what_the_converters_return(databases):
     @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
     @given(st.lists(VALUES, min_size=20))
     def compare(values):
-        for column in table.columns:
+        for column in table.typed_columns:
             texts = [None]
             for value in values:
                 with contextlib.suppress(ConversionError):
