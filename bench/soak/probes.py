@@ -55,6 +55,7 @@ class Probes:
                     if program := _program(process):
                         series = f"{roles.get(name, name)}/{program}"
                         values[f"pss_mib/{series}"] += pss
+                        values[f"heap_mib/{series}"] += _anonymous_mib(process.pid)
                         values[f"files/{series}"] += len(list(Path(f"/proc/{process.pid}/fd").iterdir()))
             kind = labels.get(JOB_LABEL) or labels["app.kubernetes.io/component"]
             # The sample overrides only the requests of the instances.
@@ -118,6 +119,12 @@ def _program(process: Process) -> str | None:
         return process.name
     module = re.search(r"-m matriarch\.(\S+)", process.command)
     return module[1] if module else None
+
+
+def _anonymous_mib(pid: int) -> float:
+    """Unlike PSS, this does not change when other processes map the same libraries, so it shows a slow leak."""
+    lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("Anonymous:")) / 1024
 
 
 def _is_drill(obj: Object) -> bool:

@@ -71,6 +71,7 @@ Bound = Level | Rate | Ceiling
 BOUNDS: Mapping[str, Bound] = {  # the first matching pattern applies
     "pss_mib/*/postgres": Level(24),  # the growing table fills shared_buffers
     "pss_mib/*": Level(4),
+    "heap_mib/*/agent.*": Level(0.5),
     "files/*/postgres": Level(100),  # summed over the backends, whose number varies
     "files/*": Level(2),
     "objects/drill-*": Ceiling(1, 0.1, 24 * 60 + 10),  # kept for a day

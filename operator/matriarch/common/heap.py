@@ -1,4 +1,4 @@
-"""Return freed memory to the kernel. The monitor and the archiver allocate in bursts, and glibc would keep the peak."""
+"""Return freed memory to the kernel. In a long-running process, glibc would keep the peak and every gap below it."""
 
 from __future__ import annotations
 
