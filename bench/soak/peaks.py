@@ -13,8 +13,10 @@ INTERVAL_SECONDS = 0.5
 
 
 class PodPeaks:
-    def __init__(self, proc: Path = Path("/proc")) -> None:
+    def __init__(self, cgroup: str, proc: Path = Path("/proc")) -> None:
+        """Track only the Pods below `cgroup`. Reading PSS is costly, and the machine may run other clusters."""
         self._proc = proc
+        self._pod_uid = re.compile(rf":{re.escape(cgroup)}/.*/pod([0-9a-f-]{{36}})")
         self._older_pods = set(self._pids_by_pod())
         self.mib: dict[str, float] = {}  # PSS by Pod UID
 
@@ -33,6 +35,6 @@ class PodPeaks:
         pids = defaultdict(list)
         for folder in self._proc.glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if pod := re.search(r"/pod([0-9a-f-]{36})", (folder / "cgroup").read_text()):
+                if pod := self._pod_uid.search((folder / "cgroup").read_text()):
                     pids[pod[1]].append(int(folder.name))
         return pids

@@ -35,7 +35,7 @@ class Probes:
         self._nodes, self._s3 = nodes.cluster.nodes, nodes.s3().client()
         self._log_sizes: dict[Path, int] = {}
         self._logged: Values = defaultdict(float)
-        self.peaks = PodPeaks()
+        self.peaks = PodPeaks(nodes.cluster.cgroup)
         self.all = (self.processes, self.objects, self.store, self.api_requests, self.logs, self.monitors)
 
     def processes(self) -> Values:

@@ -73,16 +73,17 @@ def test_the_manifests_have_only_known_fields():
 
 
 def test_the_peak_of_a_new_pod_outlasts_its_processes(tmp_path):
-    def process(pid, pod, mib):
+    def process(pid, pod, mib, cluster="soak"):
         folder = tmp_path / str(pid)
         folder.mkdir(exist_ok=True)
-        (folder / "cgroup").write_text(f"0::/kubepods/burstable/pod{pod}/container\n")
+        (folder / "cgroup").write_text(f"0::/{cluster}/node1/kubepods/burstable/pod{pod}/container\n")
         (folder / "smaps_rollup").write_text(f"Pss: {mib * 1024} kB\n" if mib else "")
         (folder / "stat").write_text(f"{pid} (python)" + " 0" * 20)
 
-    instance, job = (str(uuid.UUID(int=number)) for number in (1, 2))
+    instance, job, foreign = (str(uuid.UUID(int=number)) for number in (1, 2, 3))
     process(1, instance, 200)
-    peaks = PodPeaks(tmp_path)
+    peaks = PodPeaks("/soak", tmp_path)
+    process(4, foreign, 100, cluster="soak-2")
     for first, second in ((10, 0), (40, 30), (50, 0), (0, 0)):
         process(2, job, first)
         process(3, job, second)
