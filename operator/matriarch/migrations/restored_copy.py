@@ -43,7 +43,8 @@ from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Server
 from matriarch.sql.sqlite.database import translate_errors
 
-# The server fires no event triggers. A migration relies on those that keep partitions in line with their table.
+# From version 17, the server fires no event triggers. A migration relies on those that keep partitions in line with
+# their table.
 _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
     IF to_regnamespace('{ROW_SECURITY_SCHEMA}') IS NOT NULL THEN
         FOR other IN SELECT evtname FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid
@@ -140,7 +141,7 @@ async def restored_copy(
         )
         request = RestoreRequest(
             store=store,
-            servers=[server.server],
+            servers=[],  # known once the server has been created
             keys=keys,
             task=task,
             tracker=tracker,
@@ -182,7 +183,8 @@ async def _load_logical(server: TemporaryServer, opened: OpenedManifest, request
     database = _choose_database([each.name for each in opened.details.databases], database)
     request.tracker.step("Starting")
     await server.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
-    restored = await restore(replace(request, task=replace(request.task, databases=(database,))))
+    task = replace(request.task, databases=(database,))
+    restored = await restore(replace(request, servers=[server.server], task=task))
     return restored.databases[0]  # The database postgres gets another name.
 
 

@@ -30,6 +30,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
+from matriarch.postgres.session_settings import supported
 from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Server, restore_parameters
 
@@ -39,7 +40,7 @@ _POLL = 0.2  # Seconds between polls.
 _TOOL_WITHIN = 120.0  # Seconds allowed for initdb and other tools.
 START_TIMEOUT = 300.0  # Seconds allowed for a start without recovery.
 _SWEEPS = 20
-_VERSION = 170000  # The minimum version. drill.settings uses parameters that older servers reject.
+_DEFAULT_MAJOR = 17  # While the data directory does not exist. No setting is left out for this version.
 _LOG_LINES = 200
 
 
@@ -75,11 +76,19 @@ class TemporaryServer:
         return (self.account.folder if self.account else self.data.parent) / "archive-spool"
 
     @property
+    def major(self) -> int:
+        """The version that decides which settings the server accepts."""
+        return data_major(self.data) or _DEFAULT_MAJOR
+
+    @property
     def server(self) -> Server:
-        """Return connection settings for the superuser, which override any settings restored with the data."""
+        """Return connection settings for the superuser, which override any settings restored with the data.
+
+        They depend on the version, so read them only once the data directory exists.
+        """
         port = self.overrides.get("port", str(PORT))
         where = {"host": str(self.sockets), "port": port, "user": self.superuser, "dbname": "postgres"}
-        return Server(where, parameters=restore_parameters(_VERSION))
+        return Server(where, parameters=restore_parameters(self.major * 10000))
 
     def program(self, name: str, major: int | None = None) -> str:
         return str(self.bin_dir / name) if self.bin_dir else find_tool(name, major or data_major(self.data))
@@ -96,7 +105,7 @@ class TemporaryServer:
         """Create an empty data directory, of the version `major` if that is installed."""
         await self.run_tool(
             "initdb",
-            *("-U", self.superuser, "-E", "UTF8", "--locale=C.UTF-8", "--no-sync", "--no-instructions"),
+            *("-U", self.superuser, "-E", "UTF8", "--locale=C.UTF-8", "--no-sync"),
             *("--auth-local=peer", "--auth-host=reject", "--data-checksums" if checksums else "--no-data-checksums"),
             major=major,
         )
@@ -111,6 +120,12 @@ class TemporaryServer:
             raise Refused(
                 f"The temporary server did not start within {START_TIMEOUT:g} s: {self.complaint()}",
                 reason=Reason.TIMED_OUT,
+            ) from None
+        except ServerExitedError:  # Nothing has been loaded, so the backup is not at fault.
+            raise Refused(
+                f"The temporary server did not start: {self.complaint()}. Check that PostgreSQL {self.major} on this "
+                "machine has the database's extensions.",
+                reason=Reason.RESTORE_FAILED,
             ) from None
 
     async def start(self, extensions: Mapping[str, Collection[str]] = {}) -> None:
@@ -146,7 +161,7 @@ class TemporaryServer:
         control = await self.read_control()
         return {
             **{name: str(self.folder / name) for name in files},
-            **settings(str(self.sockets), control.critical["max_prepared_transactions"]),
+            **supported(settings(str(self.sockets), control.critical["max_prepared_transactions"]), self.major),
             **origin_limits(data_major(self.data)),
             **extension_settings(extensions),
             **self.overrides,

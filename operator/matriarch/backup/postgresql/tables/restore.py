@@ -39,7 +39,6 @@ from matriarch.sql.server import NoDatabase, Server, Session, read_server_facts,
 from matriarch.sql.sessions import DRIVER_ERRORS
 
 _NAME = "matriarch restore"
-_OLDEST_SERVER = 17  # that accepts the settings of a temporary server
 _ARCHIVE_TIMEOUT = 60.0  # seconds for the live server to archive its current segment
 _TRANSIENT = ("08", "40", "53", "55", "57", "58")  # SQLSTATE classes
 
@@ -170,7 +169,7 @@ async def _loaded(
         trust_source=task.trust_source,
         amcheck=False,
     )
-    tracker, major = source.tracker, max(opened.body.origin.major, _OLDEST_SERVER)
+    tracker, major = source.tracker, opened.body.origin.major
     await asyncio.to_thread(_require_server_programs, major)
     async with temporary_server(source.folder) as place:
         place.overrides |= {"fsync": "off", "full_page_writes": "off"}
