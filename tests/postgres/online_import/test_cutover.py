@@ -7,8 +7,11 @@ from unittest.mock import AsyncMock
 import asyncpg
 import pytest
 
+from matriarch.cli.serve.overview import overview
+from matriarch.cli.serve.postgresql import PostgresDatabase
 from matriarch.online_import import guard
 from matriarch.online_import.model import BUSY, DIFFERS, NO_ROLLBACK, OPEN_TRANSACTIONS, Phase
+from matriarch.sql.server import Server
 from tests.postgres.online_import.servers import Load, refusal
 
 
@@ -126,3 +129,17 @@ async def test_a_promised_rollback_is_not_dropped_silently(pair):
     assert await pair.writable() == ["target"]
     await pair.source.execute("CALL matriarch_import.reopen()")
     assert await pair.source.is_writable()
+
+
+async def test_the_status_of_a_project_reports_the_closed_side(pair):
+    async def health(side, user=None):
+        database = PostgresDatabase(Server.from_url(side.url(user)))
+        backups = {"healthy": True, "message": "", "conditions": [{"reason": "Fresh"}], "lastSuccess": None}
+        return overview("shop", database, await database.probe(), backups)["summary"]["health"]
+
+    await pair.importer().start()
+    assert [await health(pair.source), await health(pair.target)] == ["healthy", "degraded"]
+    await pair.importer().cutover()
+    await pair.importer().finish()
+    assert [await health(pair.source), await health(pair.target)] == ["degraded", "healthy"]
+    assert await health(pair.source, "web") == "degraded"

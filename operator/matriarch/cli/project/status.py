@@ -14,10 +14,10 @@ from matriarch.web.backend import Selection
 
 def show_status(*, as_json: bool) -> None:
     found = terminal.run(_read(read_settings(ServeOptions())), line=lambda: "Reading the database and the stores")
-    available, backups = found["conditions"]
+    available, backups, *problems = found["conditions"]
     rows = [
         ("Health", found["health"]),
-        ("Database", available["message"]),
+        *(("Database", each["message"]) for each in (available, *problems)),
         ("Backups", backups["message"]),
         *(("Store", address) for address in found["stores"]),
         *(("Migrations", each["message"]) for each in found["migrations"]),

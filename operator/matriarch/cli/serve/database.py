@@ -23,6 +23,7 @@ class Probe:
     nodes: list[models.Node]
     storage: models.Storage
     mode: str = "alone"
+    closed_by_import: bool = False
 
 
 class Database(Protocol):

@@ -8,6 +8,10 @@ from matriarch.common.errors import MatriarchError
 from matriarch.web import health, models
 
 _NO_STORAGE: models.Storage = {"volumeBytes": None, "databaseBytes": None, "freeBytes": None}
+_CLOSED_BY_IMPORT = (
+    "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
+    "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
+)
 
 
 def overview(name: str, database: Database, result: Probe | MatriarchError, backups: models.Health) -> models.Overview:
@@ -21,6 +25,8 @@ def overview(name: str, database: Database, result: Probe | MatriarchError, back
         "BackupHealthy", backups["conditions"][0]["reason"], backups["message"], ok=backups["healthy"]
     )
     conditions = [available, backed_up]
+    if probe.closed_by_import:
+        conditions.append(_condition("Ready", "ClosedByImport", _CLOSED_BY_IMPORT, ok=False))
     state, message = health.assess(conditions)
     primary = probe.nodes[0]["name"] if probe.nodes else None
     return {

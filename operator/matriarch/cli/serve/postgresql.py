@@ -26,6 +26,8 @@ MAX_JOBS = 16
 _SERVER = """
     SELECT split_part(current_setting('server_version'), ' ', 1) AS version, pg_is_in_recovery() AS standby,
            pg_database_size(current_database()) AS size,
+           EXISTS (SELECT FROM pg_sequences
+                   WHERE schemaname = 'matriarch_import' AND sequencename = 'closed' AND last_value = 1) AS closed,
            (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END)::text AS lsn
 """
 # Without pg_monitor, every column but the name is null.
@@ -67,7 +69,7 @@ class PostgresDatabase:
         nodes = [own, *(_replica(row, number, own["name"]) for number, row in enumerate(replicas, 1))]
         mode = "quorum" if any(each["voter"] for each in nodes) else "async" if replicas else "alone"
         storage: models.Storage = {"volumeBytes": None, "databaseBytes": server["size"], "freeBytes": None}
-        return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode)
+        return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode, server["closed"])
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method", "format", "jobs"))
