@@ -8,7 +8,6 @@ import functools
 import logging
 import os
 import sys
-from asyncio import sslproto
 from collections.abc import Coroutine
 
 from matriarch.agent.api import Api
@@ -28,6 +27,7 @@ from matriarch.agent.kube import AdaptiveKube
 from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
+from matriarch.agent.memory import configure_memory, trim_heap
 from matriarch.agent.monitoring import MonitorProcess
 from matriarch.agent.peers import Peers
 from matriarch.agent.postgres import files as postgres_files
@@ -49,15 +49,11 @@ from matriarch.agent.volume.replaced_data import ReplacedData
 from matriarch.agent.volume.summarizer import Summarizer
 from matriarch.agent.watches import keep_running, poll_lease, watch_config, watch_lease, watch_slices
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
-from matriarch.common.heap import release_free_memory, share_one_heap
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 
 log = logging.getLogger("matriarch.agent")
-
-TLS_BUFFER = 32 * 1024
-"""Read buffer per TLS connection, in bytes. With asyncio's default of 256 KiB, the buffers took 2 to 6 MiB."""
 
 
 async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
@@ -67,13 +63,6 @@ async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
     except (MatriarchError, OSError) as e:
         log.warning("cannot list the data that a Restore replaced: %s", e)
         return ("unknown",)
-
-
-async def _trim_heap() -> None:
-    """The heap fragments slowly while its live size stays level, and glibc by itself releases only the top."""
-    while True:
-        await sleep_aligned(30.0)
-        await release_free_memory()
 
 
 class Agent:
@@ -132,7 +121,7 @@ class Agent:
             "old timeline cleanup": OldTimelineCleanup(instance).run,
             "WAL summarizer": Summarizer(instance).run,
             "monitor": MonitorProcess(instance).run,
-            "heap trimming": _trim_heap,
+            "heap trimming": trim_heap,
         }
         tasks = [asyncio.create_task(keep_running(name, work)) for name, work in jobs.items()]  # type: ignore[arg-type]
         try:
@@ -379,9 +368,8 @@ def main() -> None:
     if os.environ.get("SSL_CERT_FILE") == os.devnull:
         # The supervisor set this only for our imports; the archiver needs the public CAs.
         del os.environ["SSL_CERT_FILE"]
-    share_one_heap()
+    configure_memory()
     configure_console_logging()
-    sslproto.SSLProtocol.max_size = TLS_BUFFER
     asyncio.run(_run_and_exit())
 
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from matriarch.agent.log_handler import configure_console_logging
+from matriarch.agent.memory import configure_memory, trim_heap
 from matriarch.agent.pooler.console import Console, first_login
 from matriarch.agent.pooler.control import Control
 from matriarch.agent.pooler.forwarding import Forwarding
@@ -132,7 +133,7 @@ class Pooler:
         control = Control(self.env.cluster, self.gate, self.forwarding, self.tls, self._is_ready)
         await control.start()
         jobs = {"files": self._files, "Service": self._service, "health": self._health, "metrics": self._metrics}
-        jobs |= {"route": self._route, "forwarding": self.forwarding.run}
+        jobs |= {"route": self._route, "forwarding": self.forwarding.run, "heap trimming": trim_heap}
         if self.gate is not None:
             jobs["primary"] = self.gate.run
         tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
@@ -237,6 +238,7 @@ def _read_route(secret: Object | None) -> Route | None:
 
 
 def main() -> None:
+    configure_memory()
     configure_console_logging()
     with logged_output() as output:
         status = asyncio.run(Pooler(Environment.read(), output).run())
