@@ -42,6 +42,21 @@ class Level:
 
 
 @dataclass(frozen=True, slots=True)
+class Drift:
+    """In at least one third, the median rises by no more than `slack` between its halves.
+
+    This finds a steady leak that is smaller than a single step, such as the 0.9 MiB by which CPython's table of
+    interned strings grows once.
+    """
+
+    slack: float
+
+    def check(self, middle: Points, last: Points) -> Check:
+        halves = ((part[: len(part) // 2], part[len(part) // 2 :]) for part in (middle, last))
+        return min((Level(self.slack).check(*pair) for pair in halves), key=lambda check: check.excess)
+
+
+@dataclass(frozen=True, slots=True)
 class Rate:
     """A counter's increase per minute may rise by `factor`, and by `slack` on top."""
 
@@ -66,12 +81,12 @@ class Ceiling:
         return max(checks, key=lambda check: check.excess)
 
 
-Bound = Level | Rate | Ceiling
+Bound = Level | Drift | Rate | Ceiling
 
 BOUNDS: Mapping[str, Bound] = {  # the first matching pattern applies
     "pss_mib/*/postgres": Level(24),  # the growing table fills shared_buffers
     "pss_mib/*": Level(4),
-    "heap_mib/*/agent.*": Level(0.5),
+    "heap_mib/*/agent.*": Drift(0.3),
     "files/*/postgres": Level(100),  # summed over the backends, whose number varies
     "files/*": Level(2),
     "objects/drill-*": Ceiling(1, 0.1, 24 * 60 + 10),  # kept for a day

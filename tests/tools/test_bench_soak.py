@@ -24,6 +24,7 @@ AGENT = "pss_mib/primary/agent.main"
         pytest.param(AGENT, lambda t: 99 if t > 85 else 30, True, id="burst"),
         pytest.param(AGENT, lambda t: 30 + t / 5, False, id="leak"),
         pytest.param("heap_mib/primary/agent.main", lambda t: 33 + t / 40, False, id="slow leak"),
+        pytest.param("heap_mib/primary/agent.main", lambda t: 34 if t > 70 else 33, True, id="single step"),
         pytest.param("pss_mib/primary/postgres", lambda t: 30 + t / 5, True, id="shared buffers"),
         pytest.param("files/primary/agent.main", lambda t: t // 10, False, id="a socket per switchover"),
         pytest.param("objects/secret", lambda t: t // 10, False, id="a Secret per rotation"),
