@@ -12,6 +12,7 @@ from bench.common.client import Resolver
 from dev import images
 from dev.kubectl import holds, wait
 from dev.product import Cluster, Database, resource
+from matriarch.sql.sessions import DRIVER_ERRORS
 from tests.topology.citus.bank import ACCOUNTS, BALANCE, IMAGE_VARIABLE, SCHEMA, transferring
 
 pytestmark = [
@@ -39,7 +40,7 @@ def kill_primary(bank, name):
     member.wait_ready(timeout=TIMEOUT)
 
     def responds():
-        with contextlib.suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError):
+        with contextlib.suppress(*DRIVER_ERRORS):
             return database.value("SELECT count(*) FROM account", timeout=10)
 
     with struck(FAULTS["postmaster-kill"], Victim(member, member.primary, None)):

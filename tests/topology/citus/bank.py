@@ -10,10 +10,9 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
 
-import asyncpg
 import pytest
 
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 
 IMAGE_VARIABLE = "MATRIARCH_CITUS_IMAGE"
 ACCOUNTS, BALANCE = 200, 1000
@@ -74,7 +73,7 @@ async def transferring(connect: Callable[[], Awaitable[Connection]], clients: in
                 while not stop.is_set():
                     await transfer(session)
                     await asyncio.sleep(0.01)
-            except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError) as error:
+            except DRIVER_ERRORS as error:
                 transfers.errors.append(repr(error))
                 await asyncio.sleep(0.2)
             finally:
