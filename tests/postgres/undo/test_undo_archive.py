@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from dev import rootfs
 from matriarch.backup.postgresql.recovery import restore
 from matriarch.common.errors import Refused
 from matriarch.undo import run
@@ -139,6 +140,7 @@ def test_hypertables_are_refused_but_tables_beside_them_are_not(place):
 @pytest.mark.timeout(1200)
 def test_on_postgresql_18():
     """The tests' version is fixed when they are imported, so this needs a process of its own."""
+    rootfs.ensure("18")  # The first build takes longer than the inner tests' timeout.
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/postgres/undo"]
     command += ["-k", "every_kind_of_table or each_conflict or only_the_audit_trail"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
