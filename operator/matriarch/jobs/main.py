@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
+from matriarch.common.heap import share_one_heap
 from matriarch.common.logs import configure_logging
 from matriarch.common.reasons import Reason
 from matriarch.jobs import result as job_result
@@ -50,6 +51,7 @@ def _leave(result: Result) -> NoReturn:
 
 
 def main() -> NoReturn:
+    share_one_heap()
     configure_logging(stream=sys.stderr)
     try:
         spec = JobSpec.from_json(os.environ[job_spec.ENVIRONMENT])
