@@ -23,6 +23,7 @@ from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveC
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.heap import share_one_heap
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RecoveryTarget
@@ -74,6 +75,7 @@ def _watch(parent: int, tracker: ProgressTracker) -> None:
 
 
 def main() -> None:
+    share_one_heap()
     logging.basicConfig(level="INFO", format="%(message)s", stream=sys.stderr)
     tracker = ProgressTracker()
     threading.Thread(target=_watch, args=(os.getppid(), tracker), daemon=True).start()
