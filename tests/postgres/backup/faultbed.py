@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 
@@ -81,7 +82,9 @@ def dice() -> random.Random:
 def count(place: Place, work: Callable[[], object]) -> int:
     """How many requests `work` makes when nothing is wrong."""
     place.proxy.calm()
-    work()
+    # Use a new client with a long timeout. A retry after a slow response would count as another request.
+    with patch.object(s3_module, "READ_TIMEOUT", faultproxy.HELD), patch.dict(_clients, clear=True):
+        work()
     return len(place.proxy.seen)
 
 
