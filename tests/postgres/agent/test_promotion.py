@@ -418,10 +418,10 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "a replica that is away needs it"
     await one.sql("SELECT pg_drop_replication_slot('away')")
     instance.volume.archive = {"pending": 9}
-    await OldTimelineCleanup(cast(Any, instance)).poll()
+    await keeper.poll()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "the archive has not kept up"
     instance.volume.archive = None
-    await OldTimelineCleanup(cast(Any, instance)).poll()
+    await keeper.poll()
     assert await one.server.datadir.count_old_timeline_segments() <= 3
     await one.sql("CREATE TABLE t ()")
     assert await one.server.lifecycle.stop("fast")

@@ -52,18 +52,17 @@ class OldTimelineCleanup:
         if not should_drop_old_wal(former, total):
             self._pause, self._unremovable = EVERY, 0
             return
-        if role == "primary" and former != self._unremovable:
-            await self._switch_segments()
+        switched = role == "primary" and (former == self._unremovable or await self._switch_segments())
         await instance.server.quorum.checkpoint()
         left = await instance.server.datadir.count_old_timeline_segments()
         log.info("WAL of old timelines: %d segments before the checkpoint, %d after", former, left)
         # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
         # keep.
-        self._unremovable = 0 if left < former else left
+        self._unremovable = left if switched and left >= former else 0
         self._pause = EVERY if left < former else min(2 * self._pause, LONGEST)
 
-    async def _switch_segments(self) -> None:
-        """Switch segments, but only if that helps and invalidates no slot.
+    async def _switch_segments(self) -> bool:
+        """Switch segments if that helps and invalidates no slot, and return whether they were switched.
 
         Slot consumers and the archiver must be nearly caught up, and there must be enough free space.
         """
@@ -71,7 +70,8 @@ class OldTimelineCleanup:
         pending = int((instance.volume.archive or {}).get("pending") or 0)
         needed = await instance.server.quorum.retained_bytes()
         if instance.gate.state != "open" or pending > BACKLOG or instance.volume.space.free_bytes < 3 * needed:
-            return
+            return False
         if not await instance.server.quorum.slots_are_caught_up():
-            return
+            return False
         await instance.server.quorum.switch_past_retained_segments()
+        return True
