@@ -11,6 +11,7 @@ from bench.history.scene import postmaster, send
 from bench.stability.trial import Case, run_trial
 from dev.kubebox.slow_api import responses_delayed
 from dev.kubectl import wait
+from dev.product import Cluster
 from matriarch.decide.ha.failover_cause import describe_cause
 from tests.e2e.inside import wait_condition
 
@@ -103,15 +104,13 @@ def test_a_crash_fails_over_while_the_api_server_is_slow(run, orders, nodes):
     run(crash, epochs=4)
 
 
-def test_an_idle_instance_logs_few_connections(orders, kubectl):
-    orders.patch({"parameters": {"log_connections": "on", "log_disconnections": "on"}})
-    try:
-        orders.wait_ready(timeout=300)
-        time.sleep(70)
-        for instance in orders.instances():
-            log = kubectl.run("logs", instance, "-n", orders.namespace, "--since=60s")
-            print(instance, len(log.splitlines()), "lines")
-            assert 0 < len(log.splitlines()) <= 52, log
-            assert "FATAL" not in log
-    finally:
-        orders.patch({"parameters": {"log_connections": None, "log_disconnections": None}})
+def test_an_idle_instance_logs_few_connections(operator, kubectl, namespace):
+    cluster = Cluster(kubectl, namespace, "idle")  # the shared one may still be removing the WAL of its failovers
+    cluster.apply(parameters={"log_connections": "on", "log_disconnections": "on"})
+    cluster.wait_ready(timeout=300)
+    time.sleep(70)
+    for instance in cluster.instances():
+        log = kubectl.run("logs", instance, "-n", namespace, "--since=60s")
+        print(instance, len(log.splitlines()), "lines")
+        assert 0 < len(log.splitlines()) <= 52, log
+        assert "FATAL" not in log
