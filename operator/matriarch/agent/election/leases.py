@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -215,6 +215,8 @@ class Leases:
                     raise LeaseChanged(
                         f"Lease {self.cluster} changed concurrently and is now at epoch {read.state.epoch}"
                     ) from None
+                if wanted.stall == base.state.stall:  # the other write may have recorded a stall
+                    wanted = replace(wanted, stall=read.state.stall)
                 continue
             return self._record_write(base, wanted, written, sent)
         raise Unavailable(f"Lease {self.cluster} could not be written in {tries} attempts")

@@ -16,7 +16,7 @@ import pytest
 from matriarch.agent.election.leases import LeaseChanged, Leases
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha import lease_changes, lease_codec
-from matriarch.decide.ha.lease import LeaseState
+from matriarch.decide.ha.lease import LeaseState, Stall
 from matriarch.decide.ha.member import Member
 from matriarch.kube.errors import Conflict, Forbidden
 from matriarch.postgres.timeline import WalPosition
@@ -73,6 +73,31 @@ async def test_a_swap_goes_through_a_renewal_that_came_in_between() -> None:
     won = await mine.swap(base, lease_changes.reclaimed(base.state, [7], "n"))
     assert won.epoch == server.state.epoch == 8
     assert mine.authority == 8
+
+
+@pytest.mark.parametrize("earlier", [None, Stall(4, 900, 1, "commits")])
+@pytest.mark.parametrize("write", ["renewal", "change", "takeover"])
+async def test_a_retried_write_keeps_a_stall_that_was_recorded_meanwhile(write, earlier):
+    stall = Stall(5, 1000, 2, "disk")
+    server = Server(replace(STATE, stall=earlier))
+    mine = leases(server)
+    base = await mine.read()
+    server.before = [lambda: server.write(replace(STATE, stall=stall), "t1")]
+    if write == "renewal":
+        await mine.renew(no_voters=False)
+    elif write == "change":
+        await mine.change(lambda state: replace(state, leaving=("orders-3",)))
+    else:
+        await mine.swap(base, lease_changes.reclaimed(base.state, [], "n"))
+    assert server.state.stall == stall
+
+
+async def test_a_stall_is_recorded_despite_a_concurrent_renewal():
+    stall = Stall(5, 1000, 1, "disk")
+    server = Server(STATE)
+    server.before = [lambda: server.write(STATE, "t1")]
+    await leases(server).change(lambda state: replace(state, stall=stall))
+    assert server.state.stall == stall
 
 
 async def test_a_swap_is_void_when_the_voters_changed_in_between() -> None:
