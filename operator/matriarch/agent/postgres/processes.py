@@ -1,4 +1,4 @@
-"""Inspect PostgreSQL's processes through /proc.
+"""Inspect PostgreSQL's processes through /proc, and terminate them.
 
 Only the process list shows reliably whether a WAL receiver exists (S4). `pg_stat_wal_receiver` shows a receiver only
 after it has connected. And a startup process that is waiting for a query's lock leaves the receiver running even after
@@ -7,13 +7,17 @@ after it has connected. And a startup process that is waiting for a query's lock
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import re
+import signal
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 _PROC = Path("/proc")
+_POLL = 0.005
 
 _SEGMENT = re.compile(r" (?:recovering|waiting for) ([0-9A-F]{24})\b")
 _WRITERS = ("initdb", "pg_basebackup", "pg_rewind", "pg_verifybackup")
@@ -75,6 +79,20 @@ def alive(process: Process | None) -> bool:
         return False
     now = read_process(process.pid)
     return now is not None and now.started == process.started and now.state not in "ZX"
+
+
+async def terminate(pids: Iterable[int]) -> None:
+    """Terminate these backends and wait for them to exit. The caller must apply a timeout.
+
+    The signal is repeated, because after the first one a backend can block while it sends the error to a client that
+    is not reading.
+    """
+    found = [p for pid in pids if (p := read_process(pid)) is not None]
+    while left := [p for p in found if alive(p)]:
+        for process in left:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process.pid, signal.SIGTERM)
+        await asyncio.sleep(_POLL)
 
 
 def children(parent: int) -> list[Process]:

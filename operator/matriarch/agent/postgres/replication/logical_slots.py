@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import signal
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -23,8 +21,6 @@ from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.common.errors import Unavailable
 
 log = logging.getLogger(__name__)
-
-_POLL = 0.005
 
 _LOGICAL = """
 SELECT slot_name AS name, active_pid AS pid, synced, temporary, invalidation_reason AS lost,
@@ -93,18 +89,8 @@ class LogicalSlots:
         The consumers are expected to reconnect.
         """
         users = [r["pid"] for r in await self._handle.sessions.fetch("consumers", _CONSUMERS, timeout=timeout)]
-        found = [p for pid in users if (p := processes.read_process(pid)) is not None]
-        end = asyncio.get_running_loop().time() + timeout
-        while left := [p for p in found if processes.alive(p)]:
-            # Signal repeatedly. After the first signal the process can block while it sends the error to a client that
-            # is not reading.
-            for process in left:
-                with suppress(ProcessLookupError):
-                    os.kill(process.pid, signal.SIGTERM)
-            if asyncio.get_running_loop().time() >= end:
-                msg = f"a consumer of a logical slot did not exit within {timeout:g} s"
-                raise Unavailable(msg)
-            await asyncio.sleep(_POLL)
+        async with files.ends_within(timeout, "a consumer of a logical slot did not exit"):
+            await processes.terminate(users)
         return len(users)
 
     async def wake_slot_worker(self) -> None:

@@ -15,7 +15,6 @@ from dataclasses import replace
 import asyncpg
 
 from matriarch.agent.postgres import files, processes
-from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.agent.postgres.status import StatusQueries
 from matriarch.common.errors import Refused, Unavailable
@@ -113,7 +112,7 @@ class Quorum:
             await self.confirm_flushed(lsn, voters, k, timeout=timeout)
             passed = await self._senders_past(lsn, before, timeout)
             senders = await self._queries.replication(timeout=timeout)
-            await self._terminate_senders([s for s in senders if s.application_name in named and s.pid not in passed])
+            await processes.terminate(s.pid for s in senders if s.application_name in named and s.pid not in passed)
             await self.confirm_flushed(await self.write_record(timeout=timeout), voters, k, timeout=timeout)
 
     async def _senders_past(self, lsn: int, senders: set[int], timeout: float) -> set[int]:
@@ -232,16 +231,6 @@ class Quorum:
             if asyncio.get_running_loop().time() >= end:
                 msg = f"synchronous_standby_names is not {value!r} in new sessions after {timeout:g} s"
                 raise Unavailable(msg)
-            await asyncio.sleep(_POLL)
-
-    async def _terminate_senders(self, senders: Sequence[WalSender]) -> None:
-        """Terminate these WAL senders and wait for them to exit. The caller must apply a timeout."""
-        found = [p for s in senders if (p := processes.read_process(s.pid)) is not None]
-        for sender in senders:
-            await self._handle.sessions.fetch(
-                "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=2.0
-            )
-        while any(processes.alive(p) for p in found):  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
     async def _one_probe(self, timeout: float) -> bool:

@@ -51,6 +51,16 @@ SELECT pg_drop_replication_slot($1) FROM pg_control_checkpoint()
  WHERE redo_lsn <= '0/0'::pg_lsn + $2::bigint::numeric
 """
 
+# To invalidate a slot, the checkpointer signals its WAL sender once and waits. If the client is not reading, the sender
+# blocks while it writes the error, where `wal_sender_timeout` does not apply. A second signal ends it. A sender that is
+# merely waiting to send WAL has another wait event.
+_TERMINATE_BLOCKED = """
+SELECT pg_terminate_backend(pid)
+  FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
+ WHERE r.state IN ('catchup', 'streaming') AND a.wait_event = 'ClientWrite'
+   AND EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'ReplicationSlotDrop')
+"""
+
 
 class PhysicalSlots:
     """Manage physical slots and WAL senders."""
@@ -76,7 +86,10 @@ class PhysicalSlots:
         An inactive slot is also recreated if it still has an `xmin` from `hot_standby_feedback` although its member
         streams from another server. It would otherwise block vacuum indefinitely, either directly on the primary or
         through a standby's own feedback.
+
+        A WAL sender that blocks the invalidation of any slot is terminated, because no WAL is removed until it exits.
         """
+        await self._handle.sessions.fetch("terminate blocked WAL senders", _TERMINATE_BLOCKED, timeout=timeout)
         slots = await self.member_slots(timeout=timeout)
         present = {slot.name: slot for slot in slots if not slot.name.startswith(SITE_SLOT_PREFIX)}
         for name, slot in present.items():
