@@ -19,7 +19,7 @@ spec:
           repository: registry.example.com/matriarch/operator
         postgres:
           images:
-            "17": registry.example.com/matriarch/postgres:0.5.0
+            "17": registry.example.com/matriarch/postgres:0.6.0
   destination:
     server: https://kubernetes.default.svc
     namespace: matriarch-system

@@ -33,4 +33,4 @@ spec:
       repository: registry.example.com/matriarch/operator
     postgres:
       images:
-        "17": registry.example.com/matriarch/postgres:0.5.0
+        "17": registry.example.com/matriarch/postgres:0.6.0
