@@ -20,8 +20,8 @@ endif
 ifdef PLATFORM
 export MATRIARCH_PLATFORM := $(PLATFORM)
 endif
-# Only root can install the tests' Debian packages. Other users run the tests that need none.
-TEST_SETUP := $(if $(filter 0,$(shell id -u)),packages) venv
+# `su` without a login leaves these out, and kubebox's tools are there.
+export PATH := $(PATH):/usr/sbin:/sbin
 
 .PHONY: help venv setup lock images release cluster cluster-down install generate docs check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
 
@@ -106,19 +106,19 @@ model: ## check the protocol's formal model and its mutants (Spin): ARGS="--quic
 	@$(PYTHON_ENV) -m model.check $(ARGS)
 
 test: ## static checks, set-up and the core tests, within 30 minutes; uses its own cluster named `test`
-	@dev/setup.sh $(TEST_SETUP)
+	@dev/setup.sh venv tests
 	@$(PYTHON_ENV) -m dev.testing test
 
 test-area: ## the other tests, by area: AREA="agent backup", ARGS="-k lease" for pytest; without AREA it lists the areas
-	@dev/setup.sh $(TEST_SETUP)
+	@dev/setup.sh venv tests
 	@$(PYTHON_ENV) -m dev.testing area $(AREA) -- $(ARGS)
 
 test-long: ## test, then every area; takes hours
-	@dev/setup.sh $(TEST_SETUP)
+	@dev/setup.sh venv tests
 	@$(PYTHON_ENV) -m dev.testing long
 
-demo: ## the whole product in one run: install, load, failover, backup, restore
-	@dev/setup.sh venv host
+demo: ## the whole product in one run: install, load, failover, backup, restore; without Kubernetes, the SQLite tour
+	@dev/setup.sh venv
 	@$(PYTHON_ENV) -m dev.demo
 
 failover: ## how long writes stop, and whether one is lost: ARGS="--fault pid1-kill --runs 10", ARGS=--help

@@ -43,7 +43,8 @@ from bench.backups.peers import Bed, files_in, server, warm
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, middle
 from dev import s3
-from dev.host import DevError, need_linux_root
+from dev.host import DevError
+from dev.privileges import need_privileges
 from matriarch.common.errors import MatriarchError
 
 if TYPE_CHECKING:
@@ -203,7 +204,7 @@ def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
 
 def everything(args: argparse.Namespace, known: Measured) -> None:
     """All parts that are asked for."""
-    need_linux_root("a PostgreSQL of the user postgres")
+    need_privileges("a PostgreSQL of the user postgres")
     if set(args.parts) - {"wal"}:
         with tempfile.TemporaryDirectory(prefix="bench", dir="/tmp", ignore_cleanup_errors=True) as name:
             folder = Path(name)

@@ -40,8 +40,9 @@ from bench.common.peak_memory import measure
 from bench.common.timed import Run
 from bench.migrations import sqlite_data
 from dev import prisma, programs
-from dev.host import DevError, need_linux_root, run, say
+from dev.host import DevError, run, say
 from dev.ports import free_port
+from dev.privileges import need_privileges
 
 PARTS = ("backup", "move", "verified-move", "migrate")
 MIGRATIONS = 400
@@ -241,7 +242,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with tempfile.TemporaryDirectory(prefix="matriarch-bench-") as folder:
         benchmark = Benchmark(Path(folder), with_peers=not args.no_peers)
         with Ended("sqlite") as ended:
-            need_linux_root("The benchmark")
+            need_privileges("The benchmark")
             benchmark.folder.chmod(0o711)  # PostgreSQL runs as another user
             run_parts(benchmark, args.only, args.size_mb * 1_000_000)
     print(json.dumps({**report(benchmark), "load": round(load, 1), **ended.why}))

@@ -7,13 +7,12 @@ translations, and with the same rule for packages that are installed on top.
 from __future__ import annotations
 
 import hashlib
-import os
-import platform
 import shutil
 from pathlib import Path
 
-from dev.host import CACHE, DevError, lock, need_linux_root, need_tools, run, say, succeeds, unmount_below
+from dev.host import CACHE, DevError, lock, need_tools, run, say, succeeds, unmount_below
 from dev.hostconfig import apt_settings, debian_archives
+from dev.privileges import can_build_images
 
 NAME = "localhost/debian:trixie-slim"
 SUITE = "trixie"
@@ -59,13 +58,12 @@ def key() -> str:
 
 
 def can_bootstrap() -> bool:
-    """Return whether this user can create the base here."""
-    return platform.system() == "Linux" and os.geteuid() == 0
+    """Return whether the base can be created here. Ubuntu's apt, for example, knows no Debian archive."""
+    return can_build_images() and debian_archives().main is not None
 
 
 def ensure() -> str:
-    """The base image's name in buildah's store; makes it when it is not there (under a minute, once)."""
-    need_linux_root("making the images' base")
+    """Return the base image's name in buildah's store. Creating it takes under a minute, once."""
     need_tools("buildah")
     wanted = f"{NAME}-{key()}"
     with lock(CACHE / "base.lock"):

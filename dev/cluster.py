@@ -8,7 +8,7 @@
 |---|---|
 | CLUSTER=existing | the one that KUBECONFIG names (`dev/existing.py`) |
 | CLUSTER=kind, or Docker is running and `kind` is installed | kind with kind-config.yaml (`dev/kind.py`) |
-| CLUSTER=kubebox, or otherwise | `dev/kubebox`, which needs root on Linux and can inject node faults |
+| CLUSTER=kubebox, or otherwise | `dev/kubebox`, which needs a privileged root on Linux and can inject node faults |
 """
 
 from __future__ import annotations
@@ -24,14 +24,21 @@ from pathlib import Path
 from typing import Literal
 
 from dev import existing, gcs, images, kind, programs, s3
-from dev.host import CACHE, STATE, DevError, is_linux_root, run, say
+from dev.host import CACHE, STATE, DevError, run, say
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import faults, names, nodeimages, seed, snapshot
 from dev.kubebox.network import Direction
 from dev.kubebox.processes import Processes
 from dev.kubectl import Kubectl
+from dev.privileges import is_privileged, obstacle
 
 Kind = Literal["existing", "kind", "kubebox"]
+
+REQUIREMENTS = """\
+The operator needs one of these:
+  - Docker running, with buildx, kind, kubectl and Helm installed
+  - root on Debian or Ubuntu, outside an ordinary container
+  - your own cluster in KUBECONFIG, with CLUSTER=existing (see dev/README.md)"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,15 +176,19 @@ def selected() -> Kind:
     return chosen(os.environ, engine=not os.environ.get("CLUSTER") and kind.available())
 
 
+def unavailable_reason() -> str:
+    """Return why this machine has no Kubernetes, or "" if it has one. With an explicit CLUSTER, `check` decides."""
+    if os.environ.get("CLUSTER") or selected() == "kind":
+        return ""
+    return obstacle()
+
+
 def check() -> Kind:
     """Return the selected type of cluster. Raises DevError if it lacks something that set-up does not install."""
     selection = selected()
     if selection == "kubebox":
-        if not is_linux_root():
-            raise DevError(
-                "a local Kubernetes needs Docker running and kind installed, or else root on Linux;"
-                " to use the cluster of your KUBECONFIG, add CLUSTER=existing"
-            )
+        if reason := obstacle():
+            raise DevError(f"cannot start a local Kubernetes: {reason}. {REQUIREMENTS}")
         return selection
     if selection == "kind":
         kind.check()
@@ -224,7 +235,7 @@ def down(name: str = "dev") -> None:
         return
     if selection != "kubebox":
         kind.down(name)
-    if selection != "kind" and is_linux_root():
+    if selection != "kind" and is_privileged():
         lifecycle.down(name)
     elif selection != "kind" and name in names.registered():
         raise DevError(f"the kubebox cluster `{name}` is still running, and only root can remove it")

@@ -21,8 +21,8 @@ from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parent.parent
-# Who is not root has no local Kubernetes, but may build images and use a cluster that is there.
-_HOME = None if os.geteuid() == 0 else Path.home()
+# A user who cannot write to the system's folders keeps both in the home folder.
+_HOME = None if os.access("/var/cache", os.W_OK) and os.access("/var/lib", os.W_OK) else Path.home()
 CACHE = Path(os.environ.get("MATRIARCH_CACHE") or (_HOME / ".cache/matriarch" if _HOME else "/var/cache/matriarch"))
 STATE = Path(
     os.environ.get("MATRIARCH_STATE") or (_HOME / ".local/state/matriarch" if _HOME else "/var/lib/matriarch-dev")
@@ -58,7 +58,7 @@ class DevError(Exception):
 
 
 class MissingPrerequisiteError(DevError):
-    """The work needs Linux, root or Go. Without root, `make test` leaves out the tests that raise this."""
+    """The work needs Linux, privileges or a program. `make test` can leave out the tests that raise this."""
 
     def __init__(self, message: str, prerequisite: str) -> None:
         super().__init__(message)
@@ -104,22 +104,10 @@ def _apt_line(tools: Sequence[str]) -> str:
     return f"; run `make setup`, or `apt-get install {' '.join(packages)}`" if packages else ""
 
 
-def is_linux_root() -> bool:
-    return platform.system() == "Linux" and os.geteuid() == 0
-
-
 def need_linux(purpose: str) -> None:
     """Raise MissingPrerequisiteError on any other system."""
     if platform.system() != "Linux":
         raise MissingPrerequisiteError(f"{purpose} needs Linux, and this is {platform.system()}", "Linux")
-
-
-def need_linux_root(purpose: str) -> None:
-    """Raise MissingPrerequisiteError unless this process is root on Linux."""
-    if not is_linux_root():
-        raise MissingPrerequisiteError(
-            f"{purpose} needs root on Linux, for network namespaces, mounts and cgroups", "root on Linux"
-        )
 
 
 def need_tools(*tools: str) -> None:

@@ -41,6 +41,7 @@ from pathlib import Path
 from dev import base
 from dev.host import CACHE, PROJECT, STATE, DevError, lock, run, say, succeeds
 from dev.hostconfig import write_secrets
+from dev.privileges import can_build_images
 
 REGISTRY_BASE = "docker.io/library/debian:trixie-slim"
 ARCHIVES = CACHE / "images"
@@ -290,16 +291,16 @@ def _need_engine() -> None:
     if engine() == "docker":
         need_buildx()
         return
-    if not shutil.which("buildah") or not (os.environ.get("MATRIARCH_BASE") or base.can_bootstrap()):
+    if not shutil.which("buildah") or not (os.environ.get("MATRIARCH_BASE") or can_build_images()):
         raise DevError(
             "building the images needs Docker, but `docker version` reaches no engine; start Docker and try again. "
-            "On Debian, root can use buildah instead, which `make setup` installs"
+            "On Debian or Ubuntu, a privileged root can use buildah instead, which `make setup` installs"
         )
 
 
 @functools.cache
 def base_image() -> str:
-    """Return MATRIARCH_BASE or the registry's base. If Docker cannot pull that, root bootstraps one on Linux."""
+    """Return MATRIARCH_BASE or Debian's base. Docker prefers the registry's, and buildah a bootstrapped one."""
     if os.environ.get("MATRIARCH_BASE"):
         return os.environ["MATRIARCH_BASE"]
     if engine() == "docker" and (
@@ -307,6 +308,8 @@ def base_image() -> str:
         or succeeds("docker", "image", "inspect", REGISTRY_BASE)
         or _succeeds_within(120, "docker", "pull", *_platform_flags(), REGISTRY_BASE)
     ):
+        return REGISTRY_BASE
+    if can_build_images() and not base.can_bootstrap():
         return REGISTRY_BASE
     return f"{base.NAME}-{base.key()}"
 

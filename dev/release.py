@@ -21,8 +21,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dev import programs, release_images
-from dev.host import PROJECT, DevError, is_linux_root, need_tools, run, say
+from dev.host import PROJECT, DevError, need_tools, run, say
 from dev.install import CHART, NAMESPACE, RELEASE
+from dev.privileges import is_privileged
 from matriarch import __version__
 
 LOCAL_REGISTRY = "localhost/matriarch"
@@ -134,7 +135,7 @@ def _program(name: str, provider: str) -> str:
     """Return the machine's program or the cached one. Root on Linux fetches it, as `make setup` would."""
     if found := shutil.which(name) or shutil.which(name, path=programs.BIN):
         return found
-    if not is_linux_root():
+    if not is_privileged():
         raise DevError(f"install {name}, which a release needs on the PATH")
     programs.ensure_all([provider])
     return str(programs.BIN / name)

@@ -21,7 +21,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from dev import enter, images
-from dev.host import CACHE, PROJECT, DevError, lock, need_linux_root, run, say, succeeds
+from dev.host import CACHE, PROJECT, DevError, lock, run, say, succeeds
+from dev.privileges import need_privileges
 from matriarch.postgres.version import VERSIONS
 
 UID = GID = 999
@@ -122,7 +123,7 @@ def inner_pid(outer: int) -> int:
 
 def ensure(version: str = "17") -> Rootfs:
     """Return the root file system of the image for a major version, building it if needed. That of 18 also has 17."""
-    need_linux_root("running the postgres image's root file system")
+    need_privileges("running the postgres image's root file system")
     recipe = images.postgres_recipe(version)
     path = FOLDER / images.runtime_tag(recipe, images.base_image())
     if not path.exists():
@@ -138,7 +139,7 @@ def ensure(version: str = "17") -> Rootfs:
 
 def of_image(name: str) -> Rootfs:
     """The root file system of another local image that is built on the postgres image. It is exported once per name."""
-    need_linux_root("running an image's root file system")
+    need_privileges("running an image's root file system")
     path = FOLDER / images.digest([("image", name.encode())])
     with lock(CACHE / "rootfs.lock"):
         if not path.exists():

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from dev import cluster, images, programs, rootfs
-from dev.host import DevError, MissingPrerequisiteError, is_linux_root, need_linux, run_parallel, say
+from dev.host import DevError, MissingPrerequisiteError, need_linux, run_parallel, say
 from dev.kubebox import seed
 from dev.kubebox.cluster import need_machine
+from dev.privileges import is_privileged
 
 _ONLY_FOR_NODES = ("coredns", "pause")
 
@@ -65,7 +66,7 @@ def main() -> None:
     if unknown:
         parser.error(f"unknown program {', '.join(unknown)}; choose from {', '.join(programs.PROGRAMS)}")
     try:
-        if is_linux_root():
+        if is_privileged():
             prepare(args.program or programs.DEFAULT, with_rootfs=True)
         else:
             prepare_without_root(args.program or programs.DEFAULT)

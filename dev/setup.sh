@@ -8,6 +8,7 @@
 #   dev/setup.sh host        after venv: checks what the selected type of cluster needs; `packages` for kubebox only
 #   dev/setup.sh cluster     the same, and `programs` for kubebox only
 #   dev/setup.sh builder     after venv: `packages`, if root builds the images without Docker
+#   dev/setup.sh tests       after venv: `packages`, if this process may run containers (dev/privileges.py)
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
@@ -29,8 +30,10 @@ mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:sp
 
 say() { echo "setup: $*" >&2; }
 
+can_install() { command -v apt-get >/dev/null && [ -w /var/lib/dpkg ]; }
+
 apt_install() {
-    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+    if ! can_install; then
         say "not installed: $*; install them with your system's package manager (names are Debian's)"
         return 1
     fi
@@ -61,15 +64,15 @@ packages() {
 }
 
 python() {
-    for candidate in ${PYTHON:-} python3.13 python3.12 python3.11 python3.14 python3; do
+    for candidate in ${PYTHON:-} python3.13 python3.12 python3.11 python3.14 python3.15 python3; do
         if command -v "$candidate" >/dev/null && "$candidate" -c '
 import sys
-sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))' 2>/dev/null; then
+sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
             echo "$candidate"
             return 0
         fi
     done
-    say "Python 3.11 to 3.14 is needed; install one, or set PYTHON to it"
+    say "Python 3.11 or newer is needed; install one, or set PYTHON to it"
     return 1
 }
 
@@ -160,13 +163,20 @@ cluster() {
 builder() {
     engine=$(.venv/bin/python -c 'from dev import images; print(images.engine())')
     case ${CLUSTER:-} in existing | kind) return 0 ;; esac
-    [ "$engine" = docker ] || [ "$(id -u)" != 0 ] || packages
+    [ "$engine" = docker ] || ! can_install || packages
+}
+
+# Most of the packages are of no use to a process that may not run containers.
+tests() {
+    .venv/bin/python -m dev.privileges 2>/dev/null || return 0
+    packages
+    native # the compiler may be new
 }
 
 for step in "$@"; do
     case $step in
     docs | api-fuzzer) tool_venv "$step" ;;
-    packages | venv | host | cluster | builder | programs | peers | pgloader) "$step" ;;
+    packages | venv | host | cluster | builder | tests | programs | peers | pgloader) "$step" ;;
     chromium) apt_install chromium fonts-inter ;;
     skopeo) command -v skopeo >/dev/null || apt_install skopeo ;;
     gnupg | npm) apt_install "$step" ;;

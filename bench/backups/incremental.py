@@ -38,7 +38,8 @@ from bench.backups.peers import KEY, bytes_in, files_in
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, timed
 from dev import rootfs, s3
-from dev.host import DevError, need_linux_root
+from dev.host import DevError
+from dev.privileges import need_privileges
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.pgbox import _ENTER
 
@@ -217,7 +218,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     load = os.getloadavg()[0]
     known = Measured()
     with Ended("incremental") as ended:
-        need_linux_root("the postgres image's root file system")
+        need_privileges("the postgres image's root file system")
         with tempfile.TemporaryDirectory(prefix="incr", dir="/tmp", ignore_cleanup_errors=True) as name:
             Path(name).chmod(0o755)
             measure(args, Path(name), known)

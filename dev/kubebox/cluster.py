@@ -14,11 +14,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from dev import programs
-from dev.host import CACHE, PROJECT, DevError, lock, need_linux_root, need_tools, say, unmount_below
+from dev.host import CACHE, PROJECT, DevError, lock, need_tools, say, unmount_below
 from dev.kubebox import controlplane, dns, names, network, node, nodeimages, provisioner, seed, slowness, volumes
 from dev.kubebox.api import Api, ApiError
 from dev.kubebox.names import Cluster
 from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill
+from dev.privileges import need_privileges
 
 TOOLS = (
     "containerd",
@@ -43,7 +44,7 @@ GATEWAY = "gateway-proxy"
 
 def need_machine() -> None:
     """Refuse before anything changes where this cannot work."""
-    need_linux_root("a local Kubernetes")
+    need_privileges("a local Kubernetes")
     need_tools(*TOOLS)
     node.cni_folder()
 
@@ -242,7 +243,7 @@ def _wait_default_account(api: Api, timeout: float = 30.0) -> None:
 
 def down(name: str) -> bool:
     """Take a cluster and all that belongs to it away; False when there was none."""
-    need_linux_root("taking a local Kubernetes down")
+    need_privileges("taking a local Kubernetes down")
     names.checked(name)
     with _lock(name):
         cluster = names.registered().get(name)

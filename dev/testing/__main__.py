@@ -8,7 +8,7 @@
     recent                          after `test`: test folders until the deadline, those of recent commits first
 
 TEST_DEADLINE (seconds since the epoch) stops the run at that time. KEEP=1 leaves the tests' Kubernetes running.
-Without root on Linux, tests that need it are left out and listed. If CI is set, such a run is refused instead.
+Tests that this machine cannot run are left out, counted and explained. If CLUSTER is set, they fail the run instead.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
-from dev.host import DevError, is_linux_root, on_end
+from dev import privileges
+from dev.host import DevError, on_end
 from dev.install import helm_command
 from dev.testing import ci, stages
 from dev.testing.areas import CORE, MAP_FILE, Area, find_problems, list_files, load_areas, select_areas
@@ -105,12 +106,15 @@ def clean_kubernetes() -> Iterator[None]:
 
 
 def run_command(command: str, names: Sequence[str], pytest_args: Sequence[str]) -> Summary:
-    runner, areas = Runner(float(os.environ.get("TEST_DEADLINE") or math.inf)), load_areas()
+    runner = Runner(float(os.environ.get("TEST_DEADLINE") or math.inf))
+    areas = load_areas()
     if command == "check":
-        return run_check(runner, areas[CORE])
-    if not is_linux_root():
-        if os.environ.get("CI"):
-            raise DevError("in CI no test may be left out, so the tests must run as root on Linux")
+        return run_check(replace(runner, partial=True), areas[CORE])
+    must_be_complete = bool(os.environ.get("CLUSTER"))
+    if must_be_complete:
+        privileges.need_privileges("with CLUSTER set, no test may be left out, so the run")
+    elif reason := privileges.obstacle():
+        print(f"Tests that need {privileges.PREREQUISITE} will be left out: {reason}.", flush=True)
         runner = replace(runner, partial=True)
     # End-to-end tests connect to the addresses of Services, which kind does not route to the host.
     os.environ["CLUSTER"] = os.environ.get("CLUSTER") or "kubebox"
@@ -123,6 +127,8 @@ def run_command(command: str, names: Sequence[str], pytest_args: Sequence[str]) 
         summary = run_test(runner, selected)
     summary = replace(summary, failed=summary.failed + summary.left_out, left_out=[])  # these must run in full
     if command == "test":
+        if must_be_complete:
+            summary = summary.with_skips_as_failures()
         runner.reports.mkdir(parents=True, exist_ok=True)
         (runner.reports / CORE_SUMMARY).write_text(json.dumps(asdict(summary)))
     return summary

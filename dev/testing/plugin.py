@@ -23,7 +23,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--area", help="run only the tests of this area")
     parser.addoption("--suite", help="run only the tests of this suite")
     parser.addoption("--results", type=Path, help="append each result to this file as a line of JSON")
-    parser.addoption("--skip-missing", action="store_true", help="skip tests that fail for lack of root, Linux or Go")
+    parser.addoption("--skip-missing", action="store_true", help="skip tests that fail for lack of a prerequisite")
+    parser.addoption("--skip-all", metavar="REASON", help="skip every selected test")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -49,18 +50,29 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = selected
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.config.option.skip_all:
+        pytest.skip(item.config.option.skip_all)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
     vars(report)["retryable"] = call.excinfo is not None and is_retryable(call.when, call.excinfo.value)
-    if item.config.option.skip_missing and call.excinfo:
-        if missing := _missing_prerequisite(call.excinfo.value):
-            report.outcome, report.longrepr = "skipped", (str(item.path), 0, f"needs {missing}")
-        if report.skipped and isinstance(report.longrepr, tuple):  # also tests that skip themselves
-            vars(report)["missing"] = report.longrepr[2].removeprefix("Skipped: ")
+    missing = _missing_prerequisite(call.excinfo.value) if call.excinfo else ""
+    if missing and item.config.option.skip_missing:
+        report.outcome = "skipped"
+        report.longrepr = (str(item.path), 0, f"needs {missing}")
     return report
+
+
+def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+    if report.skipped and isinstance(report.longrepr, tuple):
+        return report.longrepr[2].removeprefix("Skipped: ")
+    return ""
 
 
 def _missing_prerequisite(error: BaseException | None) -> str:
@@ -86,12 +98,12 @@ class Recorder:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.when == "call" or not report.passed:
-            retryable, missing = getattr(report, "retryable", False), getattr(report, "missing", "")
-            self._append(Report(report.nodeid, report.outcome, retryable, missing, _cause(report)))
+            retryable = getattr(report, "retryable", False)
+            self._append(Report(report.nodeid, report.outcome, retryable, _skip_reason(report), _cause(report)))
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if not report.passed:
-            self._append(Report(report.nodeid, report.outcome))
+            self._append(Report(report.nodeid, report.outcome, missing=_skip_reason(report)))
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:

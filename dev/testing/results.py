@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, dataclass, field, replace
 
 from dev.testing.retry import MAX_RETRIED_TESTS
 
@@ -17,7 +17,7 @@ class Report:
     test: str
     outcome: str  # passed, failed or skipped
     retryable: bool = False
-    missing: str = ""  # why it was skipped; set only in a run without root
+    missing: str = ""  # why it was skipped
     cause: str = ""  # where it failed, and the first line of the error
 
 
@@ -36,6 +36,11 @@ class Summary:
 
     def __add__(self, other: Summary) -> Summary:
         return Summary(*(mine + theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
+
+    def with_skips_as_failures(self) -> Summary:
+        """Return the result for a run that may leave nothing out."""
+        failures = [f"a skipped test in {entry}" for entry in self.missing]
+        return replace(self, skipped=0, missing=[], failed=self.failed + failures)
 
     def format(self) -> str:
         """Return the closing lines. The last one is `N passed, N failed, N skipped`."""

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from dev import cluster
 from dev.host import PROJECT, DevError
+from dev.privileges import PREREQUISITE
 from dev.testing.results import Report, Summary, parse_reports, summarize, tests_to_retry
 from dev.testing.stages import HELM_LINT, Stage
 
@@ -53,10 +54,8 @@ class Runner:
         """Run one stage. If the deadline stops it, it is left out, and only its earlier failures count."""
         if time.time() >= self.deadline:
             return Summary(left_out=[f"{stage.name} (not started before the deadline)"])
-        if self.partial and stage.needs_root:
-            return Summary(not_run=[f"{stage.name} (all its tests need root on Linux)"])
         if self.partial and stage.name == HELM_LINT and not shutil.which(stage.command[0]):
-            return Summary(not_run=[f"{stage.name} (needs Helm)"])
+            return Summary(skipped=1, not_run=[f"{stage.name} (needs Helm)"])
         if stage.own_kubernetes:
             take_down_kubernetes()
         try:
@@ -101,6 +100,8 @@ class Runner:
             junit.unlink(missing_ok=True)
             command += ["-p", "dev.testing.plugin", f"--results={results}", f"--junitxml={junit}", *stage.tests]
             command += ["--skip-missing", "-rfE"] if self.partial else []  # the summary lists the skipped tests
+            if self.partial and stage.needs_root:  # pytest still collects these tests, so that they are counted
+                command += [f"--skip-all=needs {PREREQUISITE}", "--numprocesses=0"]
         environment = {
             "HYPOTHESIS_PROFILE": "fixed",
             **os.environ,

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-import pytest
+from dev.privileges import need_privileges
 
 HERE = Path(__file__).parent
 
@@ -84,8 +84,7 @@ class Pod:
         network: int | None = None,
         address: str = "",
     ) -> None:
-        if os.getuid() != 0:
-            pytest.skip("PID namespaces with another user need root")
+        need_privileges("a PID namespace with another user")
         self.folder = folder
         folder.mkdir(exist_ok=True)
         os.chown(folder, USER, USER)
@@ -252,8 +251,7 @@ class Network:
             keeper.wait()
 
     def _keeper(self) -> subprocess.Popen[bytes]:
-        if os.getuid() != 0:
-            pytest.skip("network namespaces need root")
+        need_privileges("a network namespace")
         keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
         outside = Path("/proc/self/ns/net").readlink()
         wait_for(lambda: Path(f"/proc/{keeper.pid}/ns/net").readlink() != outside)

@@ -8,15 +8,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dev import registry
-from dev.host import PROJECT, need_linux_root, run
+from dev.host import PROJECT, run
 from dev.ports import free_port
+from dev.privileges import need_privileges
 
 
 @contextlib.contextmanager
 def local_registry(folder: Path) -> Iterator[int]:
     """Yield the port of a registry on localhost. Its folder is deleted afterwards, because images are large."""
     if not shutil.which("skopeo"):
-        need_linux_root("installing skopeo")
+        need_privileges("installing skopeo")
         run(PROJECT / "dev/setup.sh", "skopeo")
     port = free_port("127.0.0.1")
     try:

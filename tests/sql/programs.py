@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from dev import rootfs
-from dev.host import PROJECT, DevError, MissingPrerequisiteError, is_linux_root, run
+from dev.host import PROJECT, DevError, MissingPrerequisiteError, run
+from dev.privileges import is_privileged
 from tests.postgres.backup.bed import install_tools
 from tests.postgres.pgbox import POSTGRES_VERSION
 
@@ -41,7 +42,7 @@ def find_programs(extras: Path) -> Programs:
             return Programs(folder, extras)
         nobody = pwd.getpwnam("nobody")
         return Programs(folder, extras, {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": ()})
-    if not is_linux_root():
+    if not is_privileged():
         needed = f"PostgreSQL {POSTGRES_VERSION} or later on PATH"
         raise MissingPrerequisiteError(f"these tests need {needed}", needed)
     install_tools(rootfs.ensure(POSTGRES_VERSION).path, extras)

@@ -115,7 +115,7 @@ def test_a_peer_that_fails_takes_no_finished_figure_with_it(
     def nothing(*_: object, **__: object) -> Iterator[Any]:
         yield None
 
-    monkeypatch.setattr(backup, "need_linux_root", lambda _: None)
+    monkeypatch.setattr(backup, "need_privileges", lambda _: None)
     monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=nothing))
     monkeypatch.setattr(backup, "server", nothing)
     monkeypatch.setattr(backup, "files_in", lambda _: 1 << 20)
@@ -149,7 +149,7 @@ def test_increments_are_of_a_server_of_their_own_size(
         yield 500_000_000, [Run("increment", 1.0, 1.0, 0)], {"incremental_vs_pgbackrest": 3.0}
         yield 500_000_000, [Run("chain", 1.0, 1.0, 0)], {"incremental_restore_vs_pgbackrest": 2.0}
 
-    monkeypatch.setattr(backup, "need_linux_root", lambda _: None)
+    monkeypatch.setattr(backup, "need_privileges", lambda _: None)
     monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=nothing))
     monkeypatch.setattr(backup, "server", nothing)
     monkeypatch.setattr(backup, "warm", lambda *_: None)

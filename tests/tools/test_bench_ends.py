@@ -123,7 +123,7 @@ def test_incremental_keeps_what_the_backups_took(
         known.figures.update(incremental.backup_figures(*known.runs, *known.runs))
         raise SystemExit("the restored chain lacks base/5/16384")
 
-    monkeypatch.setattr(incremental, "need_linux_root", lambda _: None)
+    monkeypatch.setattr(incremental, "need_privileges", lambda _: None)
     monkeypatch.setattr(incremental, "measure", measure)
     assert incremental.main(["--json"]) == 1
     told = last(capsys)

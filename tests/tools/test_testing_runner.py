@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from dev import privileges
 from dev.host import DevError
 from dev.kubebox.processes import Processes
 from dev.testing import __main__ as commands
@@ -240,6 +241,7 @@ def test_store(store): assert False
 SERVER = """
 from pathlib import Path
 import sys, time, pytest
+from dev import privileges
 from dev.host import DevError
 from dev.kubebox.processes import Processes
 
@@ -291,13 +293,13 @@ def test_no_server_outlives_a_stage_that_is_ended(
 
 
 NEEDS_ROOT = """
-from dev import host
+from dev import host, privileges
 
 @pytest.fixture
 def rootfs(monkeypatch):
-    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(privileges, "obstacle", lambda: "this process cannot create namespaces")
     try:
-        host.need_linux_root("a root file system")
+        privileges.need_privileges("a root file system")
     except host.DevError as e:
         pytest.fail(str(e), pytrace=False)
 
@@ -309,19 +311,37 @@ def test_fine(): pass
 
 
 def test_without_root_only_tests_that_need_it_are_left_out_and_listed(runner: Runner) -> None:
-    end_to_end = replace(python_stage("raise SystemExit(1)", "e2e"), needs_root=True)
-    summary = replace(runner, partial=True).run_all([pytest_stage(runner, NEEDS_ROOT), end_to_end])
+    summary = replace(runner, partial=True).run(pytest_stage(runner, NEEDS_ROOT))
     assert (summary.passed, summary.failed, summary.skipped) == (1, ids("broken"), 2)
     left_out = [line for line in summary.format().splitlines() if line.startswith("left out")]
-    assert [sum(word in line for line in left_out) for word in ("e2e", "root", "no compiler")] == [1, 2, 1]
+    assert [sum(word in line for line in left_out) for word in ("root", "no compiler")] == [1, 1]
+
+
+def test_end_to_end_tests_are_counted_but_not_started_without_privileges(runner):
+    end_to_end = replace(pytest_stage(runner, NEEDS_ROOT), needs_root=True)
+    summary = replace(runner, partial=True).run(end_to_end)
+    assert (summary.passed, summary.failed, summary.skipped) == (0, [], 4)
+    assert summary.missing == [f"test_it.py (needs {privileges.PREREQUISITE})"] * 4
 
 
 def test_a_full_run_fails_where_a_prerequisite_is_missing(runner: Runner) -> None:
     assert runner.run(pytest_stage(runner, NEEDS_ROOT)).failed == ids("broken", "root")
 
 
-def test_ci_refuses_to_run_without_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commands, "is_linux_root", lambda: False)
-    monkeypatch.setenv("CI", "true")
+@pytest.mark.parametrize(("cluster", "failed", "skipped"), [("", 0, 1), ("kubebox", 1, 0)])
+def test_a_skipped_core_test_fails_only_with_an_explicit_cluster(runner, monkeypatch, cluster, failed, skipped):
+    stage = pytest_stage(runner, "def test_skips_itself(): pytest.skip('no compiler')")
+    monkeypatch.setattr(privileges, "obstacle", lambda: "")
+    monkeypatch.setattr(commands, "Runner", lambda _: runner)
+    monkeypatch.setattr(commands, "run_test", lambda runner, _: runner.run(stage))
+    monkeypatch.setenv("KEEP", "1")
+    monkeypatch.setenv("CLUSTER", cluster)
+    summary = commands.run_command("test", [], [])
+    assert (len(summary.failed), summary.skipped) == (failed, skipped)
+
+
+def test_an_explicit_cluster_is_refused_without_privileges(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(privileges, "obstacle", lambda: "this process cannot create namespaces")
+    monkeypatch.setenv("CLUSTER", "kubebox")
     with pytest.raises(DevError, match="root"):
         commands.run_command("area", ["no-such-area"], [])

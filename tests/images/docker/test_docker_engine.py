@@ -20,9 +20,10 @@ from pathlib import Path
 import pytest
 
 from dev import base, debian, hostconfig, images, start_check
-from dev.host import DevError, need_linux_root, run, succeeds
+from dev.host import DevError, run, succeeds
 from dev.kubebox import nodeimages
 from dev.kubebox.processes import Processes
+from dev.privileges import need_privileges
 from matriarch import __version__
 from tests.images.https import serving
 
@@ -32,7 +33,7 @@ pytestmark = pytest.mark.timeout(1200)
 @pytest.fixture
 def engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Start the engine, make the image builds use it, and yield its containerd's socket."""
-    need_linux_root("running a Docker engine")
+    need_privileges("running a Docker engine")
     if Path("/sys/class/net/docker0").exists():
         pytest.skip("an engine without a bridge would delete that of this machine's Docker")
     folder = Path(tempfile.mkdtemp(prefix="docker-"))  # short enough for sockets
