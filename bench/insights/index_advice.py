@@ -27,7 +27,7 @@ from typing import Any
 from bench.insights.advice_workloads import ROUNDS, WORKLOADS, Workload, url
 from dev import rootfs
 from dev.host import DevError, say
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 from tests.insights.workload_server import Postgres
 from tests.postgres.pgbox import POSTGRES_VERSION
 
@@ -107,7 +107,7 @@ async def measure(server: Postgres, name: str, workload: Workload, release: Chec
 async def run(names: Sequence[str]) -> bool:
     """Return whether no advised statement got worse."""
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as sources:
-        release = Checkout(SECOND.check_out(Path(sources)))
+        release = Checkout(V0_3_SECOND.check_out(Path(sources)))
         server = Postgres(rootfs.ensure(POSTGRES_VERSION), Path(folder, "server"))
         worse = []
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from dev.host import PROJECT
-from tests.compat.release import FIRST, Checkout
+from tests.compat.release import V0_3_FIRST, Checkout
 
 DECRYPTOR = PROJECT / "docs" / "recovery" / "matriarch-decrypt.py"
 MESSAGES = {"because", "warnings", "findings"}  # keys of the JSON output whose content may change
@@ -14,7 +14,7 @@ MESSAGES = {"because", "warnings", "findings"}  # keys of the JSON output whose 
 def decrypt(*arguments: object) -> str:
     """Run the standalone decryptor, isolated from the project's package."""
     command = [sys.executable, "-I", str(DECRYPTOR), *map(str, arguments)]
-    done = Checkout().run(command, {"MATRIARCH_PASSPHRASE": FIRST.read("stores")["passphrase"]})
+    done = Checkout().run(command, {"MATRIARCH_PASSPHRASE": V0_3_FIRST.read("stores")["passphrase"]})
     assert done.returncode == 0, done.stderr
     return done.stdout
 

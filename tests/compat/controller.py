@@ -20,14 +20,14 @@ from dev import apiserver
 from dev.kubectl import Kubectl, KubectlError, Object, wait
 from dev.ports import free_port
 from matriarch.common.pki import create_ca
-from tests.compat.release import FIRST, RELEASES, SECOND, THIRD, Checkout, Release
+from tests.compat.release import RELEASES, V0_3_FIRST, V0_3_SECOND, V0_4, Checkout, Release
 from tests.compat.surface import key_paths, metrics
 
 NAMESPACES = dict(zip(RELEASES, ("compat", "compat-2", "compat-3"), strict=True))
 """Where each release's resources.yaml goes. The surface of a release includes the namespaces of earlier ones."""
 KINDS = ("objects", "secret_keys", "pod_commands", "job_exit_codes", "metrics")
 """Keys of an observation and of surface.json. An item may be added to these sets, never removed."""
-_CLUSTER_WITH_CA = {SECOND: "idle", THIRD: "serving"}
+_CLUSTER_WITH_CA = {V0_3_SECOND: "idle", V0_4: "serving"}
 
 # `python -m`, with the controller's fixed port 8080 replaced by a free one.
 _LAUNCHER = """
@@ -137,7 +137,7 @@ def running(checkout: Checkout, folder: Path, release: Release = RELEASES[-1]) -
             if each in _CLUSTER_WITH_CA:
                 _create_ca(kubectl, _CLUSTER_WITH_CA[each], NAMESPACES[each])
         controller = Controller(kubectl, free_port("127.0.0.1"), folder / "controller.log")
-        module = FIRST.read("entry-points")["controller"]["module"]
+        module = V0_3_FIRST.read("entry-points")["controller"]["module"]
         settings = {
             "KUBECONFIG": str(server.kubeconfig),
             "MATRIARCH_NAMESPACE": "default",

@@ -12,9 +12,9 @@ import yaml
 
 from tests.compat import sqlite
 from tests.compat.postgres import Server
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 
-CASES = yaml.safe_load((SECOND.data / "migrations.yaml").read_text())
+CASES = yaml.safe_load((V0_3_SECOND.data / "migrations.yaml").read_text())
 ENGINES = ("postgresql", "sqlite")
 CREATE_OWNER = "CREATE ROLE app LOGIN CREATEDB"
 

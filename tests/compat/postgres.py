@@ -15,7 +15,7 @@ from unittest import mock
 from dev import rootfs
 from dev.host import run, succeeds
 from dev.kubectl import wait
-from tests.compat.release import FIRST
+from tests.compat.release import V0_3_FIRST
 from tests.postgres.backup.bed import install_tools
 
 DATABASE = "shop"
@@ -92,4 +92,4 @@ class Server:
 
     def digest(self) -> list[str]:
         """Return row counts and hashes of all tables, and the other objects that data.sql creates."""
-        return self.sql((FIRST.data / "digest.sql").read_text()).splitlines()
+        return self.sql((V0_3_FIRST.data / "digest.sql").read_text()).splitlines()

@@ -11,17 +11,17 @@ import tempfile
 from pathlib import Path
 
 from tests.compat.recorders import backups, migrations, public_surface, state, stores
-from tests.compat.release import FIRST, SECOND, THIRD, Checkout
+from tests.compat.release import V0_3_FIRST, V0_3_SECOND, V0_4, Checkout
 
 RECORDERS = {
-    FIRST: {"surface": public_surface.record, "stores": stores.record},
-    SECOND: {
+    V0_3_FIRST: {"surface": public_surface.record, "stores": stores.record},
+    V0_3_SECOND: {
         "surface": public_surface.record,
         "migrations": migrations.record,
         "backups": backups.record,
         "state": state.record,
     },
-    THIRD: {"surface": public_surface.record, "state": state.record},
+    V0_4: {"surface": public_surface.record, "state": state.record},
 }
 """By release and name. The result goes into NAME.json. A recorder may also write NAME.tar.xz."""
 

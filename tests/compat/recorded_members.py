@@ -12,10 +12,10 @@ from dev.host import run
 from matriarch.jobs.topology_spec import Table
 from tests.compat.journal import ConfigMapJournal
 from tests.compat.postgres import workspace
-from tests.compat.release import SECOND
+from tests.compat.release import V0_3_SECOND
 from tests.topology.servers import Servers
 
-RECORDED = SECOND.read("state")
+RECORDED = V0_3_SECOND.read("state")
 ADDRESS_COLUMNS = {
     "fdw": [("pg_foreign_server", "srvoptions", "text[]"), ("pg_subscription", "subconninfo", "text")],
     "pglogical": [("pglogical.node_interface", "if_dsn", "text")],
@@ -25,7 +25,7 @@ ADDRESS_COLUMNS = {
 @pytest.fixture(scope="module")
 def state() -> Iterator[Path]:
     with workspace() as folder:
-        yield SECOND.unpack("state", folder)
+        yield V0_3_SECOND.unpack("state", folder)
 
 
 async def resume(servers: Servers, state: Path, engine: str) -> None:

@@ -21,17 +21,18 @@ _INHERITED = ("PATH", "LANG", "TMPDIR")
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """A released commit. Releases are named by commit, because two of them print the version 0.3.0."""
+    """A released commit. Its name is its version, with a suffix for the two that print 0.3.0."""
 
+    name: str
     commit: str
 
     def __str__(self) -> str:
-        return self.commit[:8]
+        return self.name
 
     @property
     def data(self) -> Path:
         """The folder with what was recorded from this release."""
-        return Path(__file__).with_name(str(self))
+        return Path(__file__).with_name(self.name)
 
     def read(self, name: str) -> Any:
         return json.loads((self.data / f"{name}.json").read_text())
@@ -59,7 +60,7 @@ class Release:
         """Write the files of the release into an empty folder. Raises DevError if the clone lacks its commit."""
         if not succeeds("git", "-C", PROJECT, "cat-file", "-e", f"{self.commit}^{{commit}}"):
             raise DevError(
-                f"the released commit {self} is not in {PROJECT}; "
+                f"the commit {self.commit[:8]} of release {self} is not in {PROJECT}; "
                 "use a git clone with the full history, or run `git fetch --unshallow`"
             )
         with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
@@ -68,10 +69,10 @@ class Release:
         return folder
 
 
-FIRST = Release("2214a2df1e37a1c639751cc6188419228c8329d7")
-SECOND = Release("f74c9749c33dda8e19241ba50329af5c47f6cb3f")
-THIRD = Release("9fd55fd232ca632f35949eed49cfe817a763f370")
-RELEASES = (FIRST, SECOND, THIRD)
+V0_3_FIRST = Release("0.3.0-first", "2214a2df1e37a1c639751cc6188419228c8329d7")
+V0_3_SECOND = Release("0.3.0-second", "f74c9749c33dda8e19241ba50329af5c47f6cb3f")
+V0_4 = Release("0.4.0", "9fd55fd232ca632f35949eed49cfe817a763f370")
+RELEASES = (V0_3_FIRST, V0_3_SECOND, V0_4)
 
 
 @dataclass(frozen=True, slots=True)

@@ -189,7 +189,7 @@ def job_fields(checkout: Checkout) -> set[str]:
     return set(job_protocol(checkout)["fields"])
 
 
-SINCE_SECOND_RELEASE = ("metric_names", "job_kinds", "job_fields")
+SINCE_0_3_SECOND = ("metric_names", "job_kinds", "job_fields")
 READERS: dict[str, Callable[[Checkout], set[str]]] = {
     reader.__name__: reader
     for reader in (

@@ -1,4 +1,4 @@
-"""Databases that the second release migrated continue with the same folders. Nothing runs again or unasked."""
+"""Databases that 0.3.0-second migrated continue with the same folders. Nothing runs again or unasked."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 from tests.compat.checks import assert_contains
 from tests.compat.histories import CASES, CREATE_OWNER, ENGINES, Project
 from tests.compat.postgres import Server, workspace
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 from tests.compat.surface import key_paths
 
-EXPECTED = SECOND.read("migrations")
+EXPECTED = V0_3_SECOND.read("migrations")
 product = Checkout()
 
 
@@ -30,7 +30,7 @@ def test_history_stays_valid_and_only_the_next_file_runs(
     server: Server, tmp_path: Path, case: str, engine: str
 ) -> None:
     project, expected = (
-        Project(SECOND.unpack("migrations", tmp_path), server, case, engine),
+        Project(V0_3_SECOND.unpack("migrations", tmp_path), server, case, engine),
         EXPECTED[f"{engine}/{case}"],
     )
     if engine == "postgresql":
@@ -46,7 +46,7 @@ def test_history_stays_valid_and_only_the_next_file_runs(
 
 
 def test_a_change_to_an_applied_file_is_still_detected(server: Server, tmp_path: Path) -> None:
-    project = Project(SECOND.unpack("migrations", tmp_path), server, "down_sections", "sqlite")
+    project = Project(V0_3_SECOND.unpack("migrations", tmp_path), server, "down_sections", "sqlite")
     name = "1700000000002_both"
     project.write({f"{name}.sql": CASES[project.case]["files"][f"{name}.sql"].replace("'up'", "'edited'")})
     status = project.migrate(product, "status", exit_code=1)

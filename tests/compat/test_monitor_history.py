@@ -7,7 +7,7 @@ from pathlib import Path
 
 from matriarch.insights.history import HistoryStore
 from matriarch.reports.insights import MetricPoint
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 
 NOW = 1_800_000_000
 KEY = ("app", "7")
@@ -26,7 +26,7 @@ store.record_limits("db-1", {NOW}, Limits(8, 9))
 
 def test_every_kind_of_row_is_still_read(tmp_path: Path) -> None:
     file = tmp_path / "history.db"
-    written = Checkout(SECOND.check_out(tmp_path)).run([sys.executable, "-P", "-c", _WRITE, str(file)])
+    written = Checkout(V0_3_SECOND.check_out(tmp_path)).run([sys.executable, "-P", "-c", _WRITE, str(file)])
     assert written.returncode == 0, written.stderr
     store = HistoryStore(file)
     store.record_metrics(new := MetricPoint(NOW + 10, "db-1", connections=0))

@@ -15,7 +15,7 @@ from dev.host import PROJECT, DevError
 from dev.kubectl import wait
 from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
-from tests.compat.release import RELEASES, SECOND, Checkout, Release
+from tests.compat.release import RELEASES, V0_3_SECOND, Checkout, Release
 
 RELEASED = {release: release.surface() for release in RELEASES}
 ENTRY_POINTS = {name: entry for release in RELEASES for name, entry in release.read("entry-points").items()}
@@ -159,7 +159,7 @@ def test_a_removal_is_detected(broken: Checkout, kind: str, item: str) -> None:
 
 
 def test_a_new_job_field_that_is_always_sent_is_detected(broken: Checkout) -> None:
-    assert "JobSpec.migrate.other" in incompatible_job_fields(SECOND, broken)
+    assert "JobSpec.migrate.other" in incompatible_job_fields(V0_3_SECOND, broken)
 
 
 def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:
@@ -167,4 +167,4 @@ def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["required"].append("store")
     (tmp_path / "crds").mkdir()
     (tmp_path / "crds" / "backups.yaml").write_text(json.dumps(crd))
-    assert newly_required(SECOND, Checkout(tmp_path)) == ["v1alpha1/Backup.spec.store"]
+    assert newly_required(V0_3_SECOND, Checkout(tmp_path)) == ["v1alpha1/Backup.spec.store"]

@@ -1,4 +1,4 @@
-"""The second release's SQLite backups and passphrase keys are listed, verified and restored."""
+"""0.3.0-second's SQLite backups and passphrase keys are listed, verified and restored."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from tests.compat import sqlite
 from tests.compat.checks import assert_contains, decrypt
 from tests.compat.postgres import Server, workspace
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 
-EXPECTED = SECOND.read("backups")
+EXPECTED = V0_3_SECOND.read("backups")
 BACKUPS, KEYS = EXPECTED["backups"], EXPECTED["keys"]
 SQLITE_STORES = [name for name in BACKUPS if name.startswith("sqlite")]
 product = Checkout()
@@ -19,7 +19,7 @@ product = Checkout()
 
 @pytest.fixture
 def stores(tmp_path: Path) -> Path:
-    return SECOND.unpack("backups", tmp_path)
+    return V0_3_SECOND.unpack("backups", tmp_path)
 
 
 def options(stores: Path, store: str) -> list[object]:
@@ -51,7 +51,7 @@ def test_the_release_opens_a_store_that_records_a_failed_check(stores: Path, tmp
     assert product.run(product.command("verify", *options(stores, "sqlite-key"))).returncode == 1
     assert list((stores / "sqlite-key" / "checks").iterdir())
     file.write_bytes(intact)
-    release = Checkout(SECOND.check_out(tmp_path_factory.mktemp("release")))
+    release = Checkout(V0_3_SECOND.check_out(tmp_path_factory.mktemp("release")))
     assert release.json("verify", *options(stores, "sqlite-key"))["whole"]
     release.output("restore", *options(stores, "sqlite-key"), "--to", f"file:{stores}/app.db")
     assert sqlite.content(stores / "app.db") == BACKUPS["sqlite-key"]["rows"]

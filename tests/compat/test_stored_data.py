@@ -1,4 +1,4 @@
-"""Backups, WAL and recovery bundles written by the first release are listed, verified and restored."""
+"""Backups, WAL and recovery bundles written by 0.3.0-first are listed, verified and restored."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from dev.host import run
 from dev.kubectl import wait
 from tests.compat.checks import assert_contains, decrypt
 from tests.compat.postgres import DATABASE, Server, background, workspace
-from tests.compat.release import FIRST, Checkout
+from tests.compat.release import V0_3_FIRST, Checkout
 
-EXPECTED = FIRST.read("stores")
+EXPECTED = V0_3_FIRST.read("stores")
 BACKUPS, RECOVERY = EXPECTED["backups"], EXPECTED["recovery"]
 KEYS = {"encrypted": "throw-away.key", "public-key": "throw-away.private", "unencrypted": None}
 product = Checkout()
@@ -28,7 +28,7 @@ product = Checkout()
 def stores() -> Iterator[Path]:
     """The folder with the unpacked stores, keys and bundles."""
     with workspace() as folder:
-        yield FIRST.unpack("stores", folder)
+        yield V0_3_FIRST.unpack("stores", folder)
 
 
 @pytest.fixture

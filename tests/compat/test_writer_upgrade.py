@@ -1,4 +1,4 @@
-"""The SQL objects that the previous release installed in its writers are upgraded in place."""
+"""The SQL objects that 0.3.0-second installed in its writers are upgraded in place."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second release and the current code deploy the same folders. Needs that commit in the clone.
+"""0.3.0-second and the current code deploy the same folders. Needs that commit in the clone.
 
 What the release deployed correctly gives the same rows. What it deployed with a loss is refused.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.release import SECOND, Checkout
+from tests.compat.release import V0_3_SECOND, Checkout
 from tests.migrations.project import Project
 from tests.postgres.backup.bed import Postgres
 
@@ -101,7 +101,7 @@ def deploy_all(checkout: Checkout, cases: dict[str, Case], projects: dict[str, P
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
-    return Checkout(SECOND.check_out(tmp_path_factory.mktemp("release")))
+    return Checkout(V0_3_SECOND.check_out(tmp_path_factory.mktemp("release")))
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])

@@ -18,7 +18,7 @@ from dev import install
 from dev.cluster import Ground
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster, one_shot, resource, s3_store
-from tests.compat.release import FIRST, THIRD, Release
+from tests.compat.release import V0_3_FIRST, V0_4, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
 
@@ -33,8 +33,8 @@ def test_upgrade_under_write_load(
     assert released.postgres_image != present.postgres_image, "the sources equal the release: nothing to upgrade"
     released.install()
     cluster = create_cluster(ground, namespace)
-    # The first release has no DatabaseRole, Database or Migration.
-    application = None if release == FIRST else Application.install(cluster)
+    # 0.3.0-first has no DatabaseRole, Database or Migration.
+    application = None if release == V0_3_FIRST else Application.install(cluster)
 
     with Load(cluster.database(), tmp_path / "load.log", interval=0.05) as load:
         load.flowing(more=50)
@@ -53,7 +53,7 @@ def test_upgrade_under_write_load(
         if application:
             application.check_unchanged()
             application.deploy_backfill("on_old_image")
-        if release == THIRD:
+        if release == V0_4:
             # Released agents do not know this setting, and run beside new ones during the rolling update.
             cluster.patch({"failover": {"silenceTimeout": "5s"}})
             assert cluster.wait_ready(timeout=TIMEOUT)["spec"]["failover"]["silenceTimeout"] == "5s"

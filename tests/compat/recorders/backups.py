@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.compat import sqlite
 from tests.compat.postgres import DATABASE, Server, workspace
-from tests.compat.release import FIRST, Checkout, Release
+from tests.compat.release import V0_3_FIRST, Checkout, Release
 
 
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:
@@ -38,7 +38,7 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
 
         with Server(folder / "data").create().running() as server:
             server.sql(f"CREATE DATABASE {DATABASE}", "postgres")
-            server.sql((FIRST.data / "data.sql").read_text())
+            server.sql((V0_3_FIRST.data / "data.sql").read_text())
             for name in ("plain", "directory"):
                 back_up(name, "postgresql", server.url(), server.digest(), "--key-file", passphrase, "--format", name)
 

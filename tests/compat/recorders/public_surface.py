@@ -11,18 +11,18 @@ from pathlib import Path
 from dev.kubectl import wait
 from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
-from tests.compat.release import FIRST, Checkout, Release
+from tests.compat.release import V0_3_FIRST, Checkout, Release
 
 
 def record(release: Release, checkout: Checkout) -> dict[str, list[str]]:
-    missing = surface.SINCE_SECOND_RELEASE if release == FIRST else ()
+    missing = surface.SINCE_0_3_SECOND if release == V0_3_FIRST else ()
     found = {kind: read(checkout) for kind, read in surface.READERS.items() if kind not in missing}
     found["conditions_and_reasons"] &= public_reasons(checkout)
     found["crd_required_fields"] = surface.crd_required_fields(checkout)
     with tempfile.TemporaryDirectory() as folder, controller.running(checkout, Path(folder), release) as running:
         time.sleep(90)  # long enough for every reconciler to have run
         found |= running.observe()[release]
-    if release != FIRST:
+    if release != V0_3_FIRST:
         found["metric_names"] &= public_metrics(checkout)
         for engine in monitor.ENGINES:
             with workspace() as folder, monitor.running(checkout, engine, folder) as observe:

@@ -12,9 +12,9 @@ from typing import Any
 from dev import rootfs
 from dev.host import PROJECT
 from tests.compat.postgres import workspace
-from tests.compat.release import SECOND, THIRD, Checkout, Release
+from tests.compat.release import V0_3_SECOND, V0_4, Checkout, Release
 
-SCRIPTS = {SECOND: "write_second_state.py", THIRD: "write_third_state.py"}
+SCRIPTS = {V0_3_SECOND: "write_state_0_3.py", V0_4: "write_state_0_4.py"}
 
 
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The current code continues with the second release's topologies, audit schema and monitor history.
+"""The current code continues with 0.3.0-second's topologies, audit schema and monitor history.
 
 No command opens these outside Kubernetes, so the tests call the code that the controller and the monitor run.
 """

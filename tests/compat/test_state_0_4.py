@@ -1,4 +1,4 @@
-"""The current code opens the formats that the third release introduced."""
+"""The current code opens the formats that 0.4.0 introduced."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from matriarch.jobs.locate_spec import LocateTask, unpack
 from matriarch.postgres.import_route import Route
 from tests.compat.checks import assert_contains, decrypt
 from tests.compat.postgres import Server, workspace
-from tests.compat.release import THIRD, Checkout
+from tests.compat.release import V0_4, Checkout
 from tests.unit.support.member_folders import MemberFolders
 
-RECORDED = THIRD.read("state")
+RECORDED = V0_4.read("state")
 product = Checkout()
 
 
 @pytest.fixture(scope="module")
 def state() -> Iterator[Path]:
     with workspace() as folder:
-        yield THIRD.unpack("state", folder)
+        yield V0_4.unpack("state", folder)
 
 
 def recorded_server(data: Path) -> Server:

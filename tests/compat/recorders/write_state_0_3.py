@@ -1,4 +1,4 @@
-"""Write topologies, an audited database and a monitor history. `state.py` runs this with the second release's code.
+"""Write topologies, an audited database and a monitor history. `state.py` runs this with 0.3.0-second's code.
 
 The imports name the modules and test helpers of that release. Do not update them when modules move.
 """

@@ -1,4 +1,4 @@
-"""Write the formats that the third release introduced. `state.py` runs this with that release's code.
+"""Write the formats that 0.4.0 introduced. `state.py` runs this with that release's code.
 
 The imports name the modules and test helpers of that release. Do not update them when modules move.
 """
