@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from typing import Any
 
-import lupa
 import pytest
 import yaml
 
 from dev.generate.files import KINDS
 from dev.host import PROJECT
 from tests.condition_rows import ROWS, Row, condition
+
+lupa = pytest.importorskip("lupa", reason="lupa has no wheel for Python 3.15")
 
 SCRIPT = (PROJECT / "manifests/argocd/health.lua").read_text(encoding="utf-8")
 
