@@ -106,19 +106,19 @@ model: ## check the protocol's formal model and its mutants (Spin): ARGS="--quic
 	@$(PYTHON_ENV) -m model.check $(ARGS)
 
 test: ## static checks, set-up and the core tests, within 30 minutes; uses its own cluster named `test`
-	@dev/setup.sh venv tests
+	@dev/setup.sh tests
 	@$(PYTHON_ENV) -m dev.testing test
 
 test-area: ## the other tests, by area: AREA="agent backup", ARGS="-k lease" for pytest; without AREA it lists the areas
-	@dev/setup.sh venv tests
+	@dev/setup.sh tests
 	@$(PYTHON_ENV) -m dev.testing area $(AREA) -- $(ARGS)
 
 test-long: ## test, then every area; takes hours
-	@dev/setup.sh venv tests
+	@dev/setup.sh tests
 	@$(PYTHON_ENV) -m dev.testing long
 
 demo: ## the whole product in one run: install, load, failover, backup, restore; without Kubernetes, the SQLite tour
-	@dev/setup.sh venv
+	@dev/setup.sh demo
 	@$(PYTHON_ENV) -m dev.demo
 
 failover: ## how long writes stop, and whether one is lost: ARGS="--fault pid1-kill --runs 10", ARGS=--help

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from dev import existing, gcs, images, kind, programs, s3
+from dev import existing, gcs, images, kind, s3
 from dev.host import CACHE, STATE, DevError, run, say
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import faults, names, nodeimages, seed, snapshot
@@ -105,8 +105,6 @@ class Ground:
         names = {name: self.load(image) for name, image in built.items()}
         if self.nodes:
             seed.ensure(images.dependencies(), [image.archive for image in built.values()])
-            # Other clusters pull the demo's S3 server, but kubebox must work without a registry.
-            self.load(images.Image(s3.IMAGE, nodeimages.binary_archive(programs.ensure(s3.NAME), s3.IMAGE, s3.NAME)))
         return names
 
     def load_postgres(self, version: str) -> str:

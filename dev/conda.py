@@ -11,14 +11,16 @@ import os
 import platform
 import shutil
 import subprocess
+import threading
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dev.host import DevError
+from dev.host import CACHE, DevError, lock
 
 LIMIT = 300.0
 """Seconds for a download. Compiling takes less than waiting for longer."""
+_ONE_DOWNLOAD = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,10 @@ COREDNS = Ready(
     ("coredns=1.8.4=ha8f183a_0",),  # the first release that reads EndpointSlices of discovery.k8s.io/v1
     {"coredns": "c14c6f4a6aeabacd6fd5e4c29fd0047b008a87aa81bab68f952d202e0ba04ea7"},
 )
+SEAWEEDFS = Ready(
+    ("seaweedfs=4.18=hfc2019e_0",),
+    {"weed": "a2493e2560472d9ff5db5b1f46f6ce1ebbd3ac6fd9341a4e541b5da903ca4817"},
+)
 
 
 def at_hand() -> bool:
@@ -60,7 +66,12 @@ def fetch(ready: Ready, folder: Path) -> None:
     work = folder / "conda"  # its cache of packages too: nobody needs that again
     where = work / "env"
     try:
-        _create(ready.packages, work, where)
+        # Parsing the channel's index takes longer than a download, so all downloads share it, one at a time.
+        with _ONE_DOWNLOAD, lock(CACHE / "conda-index.lock"):
+            (CACHE / "conda-index").mkdir(exist_ok=True)
+            (work / "pkgs").mkdir(parents=True)
+            (work / "pkgs/cache").symlink_to(CACHE / "conda-index")
+            _create(ready.packages, work, where)
         for name, wanted in ready.files.items():
             _check_digest(where / "bin" / name, wanted)
             (where / "bin" / name).rename(folder / name)

@@ -146,7 +146,7 @@ def lock(path: Path, timeout: float = 1800.0) -> Iterator[None]:
                         f"another process has held {path} for {timeout:.0f} s; end it, then try again"
                     ) from None
                 if not told:
-                    say(f"waiting for another process that holds {path}")
+                    say(f"waiting for the lock {path}")
                     told = True
                 time.sleep(0.2)
         yield

@@ -353,6 +353,7 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
         words = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
     for key, value in {**arguments, "BASE": _make_base()}.items():
         words += ["--build-arg", f"{key}={value}"] if value else []
+    say(f"building {name}")
     words += [*_platform_flags(), "--network", "host", "--target", target, "--tag", name]
     log = _folder(CACHE / "logs") / f"image-{log_name}-{target}.log"
     with tempfile.TemporaryDirectory(prefix="matriarch-secrets-") as folder, log.open("w") as f:
@@ -406,7 +407,6 @@ def _runtime(copy: Recipe) -> str:
     with lock(CACHE / f"build-{copy.name}.lock"):
         if not _exists(name):
             parent = _parent(copy)
-            say(f"building {name}")
             _build(copy.containerfile, copy.root, "runtime", name, copy.name, PARENT=parent, **_build_arguments(copy))
     return name
 
@@ -431,7 +431,6 @@ def build(recipe: Recipe) -> Image:
         runtime_name, parent = _runtime(copy), _parent(copy)
         with lock(CACHE / f"build-{copy.name}.lock"):
             if not _exists(image.name):
-                say(f"building {image.name}")
                 arguments = _build_arguments(copy)
                 if parent or engine() != "docker":  # BuildKit finds the runtime stage in its cache
                     arguments |= {"RUNTIME": runtime_name, "PARENT": parent}
@@ -450,7 +449,6 @@ def build_file(name: str, containerfile: Path) -> Image:
     with lock(CACHE / f"build-{name}.lock"):
         if not image.archive.exists():
             if not _exists(image.name):
-                say(f"building {image.name}")
                 with tempfile.TemporaryDirectory(prefix="matriarch-build-") as empty:
                     _build(containerfile, Path(empty), "image", image.name, name)
             export(image)

@@ -7,7 +7,8 @@
 | kubebox | etcd, kube-apiserver, controller-manager, scheduler, kubelet, kube-proxy, kubectl | dev/go/kubebox/go.sum |
 | pause | the process that holds a pod's namespaces | its source |
 | coredns | the cluster's DNS server | dev/go/coredns/go.sum |
-| versitygw | a real S3 server on a folder | its version |
+| versitygw | a real S3 server on a folder, for tests | its version |
+| weed | SeaweedFS, the demo's S3 server; never compiled | dev/conda.py |
 | fake-gcs-server | an emulator of Google Cloud Storage on a folder | its version |
 | helm | the chart's tool | its version |
 | kstatus | how Flux and Helm judge a resource, for tests | dev/go/kstatus/go.sum |
@@ -40,7 +41,7 @@ from functools import partial
 from pathlib import Path
 
 from dev import conda, debian, gotoolchain
-from dev.host import CACHE, PROJECT, DevError, lock, run, run_parallel, say
+from dev.host import CACHE, PROJECT, DevError, MissingPrerequisiteError, lock, run, run_parallel, say
 
 BIN = CACHE / "bin"
 KUBERNETES = "1.34.4"
@@ -62,7 +63,7 @@ class Program:
     version: str = ""
     ldflags: str = "-s -w"
     tags: str = ""
-    tests: bool = False  # for nothing but tests
+    tests: bool = False  # only for tests or the demo
     ready: conda.Ready | None = None
     companion: Program | None = None  # a component that `ready` lacks
     package: str = ""  # Debian's that holds it
@@ -139,8 +140,10 @@ PROGRAMS = {
             "2 min",
             module="github.com/versity/versitygw/cmd/versitygw",
             version="v1.8.0",
+            tests=True,
             unoptimized=_VERSITYGW_UNUSED,
         ),
+        Program("weed", "seconds", ready=conda.SEAWEEDFS, tests=True),
         Program("fake-gcs-server", "2 min", module="github.com/fsouza/fake-gcs-server", version="v1.56.1", tests=True),
         Program("kstatus", "1 min", folder=GO / "kstatus", tests=True),
         Program("helm", "3 min", module="helm.sh/helm/v3/cmd/helm", version="v3.22.0", ready=conda.HELM),
@@ -187,7 +190,7 @@ PROGRAMS = {
 }
 
 DEFAULT = tuple(program.name for program in PROGRAMS.values() if not program.tests)
-"""The programs that a cluster and the demo need."""
+"""The programs that a cluster needs."""
 
 _COMPILER = threading.Lock()
 
@@ -228,6 +231,8 @@ def _build(program: Program) -> None:
 def _fetch_or_compile(program: Program, half: Path) -> None:
     if _fetched(program, half):
         return
+    if not (program.folder or program.module):
+        raise MissingPrerequisiteError(f"{program.name} comes only from conda-forge, through micromamba", "micromamba")
     # One at a time: a Go build uses every core, and the next one reuses its compiled packages.
     with _COMPILER, lock(CACHE / "programs.lock"):
         _compile(program, half)

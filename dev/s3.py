@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 
 NAME = "versitygw"
 REGION = "us-east-1"
-IMAGE = f"docker.io/versity/{NAME}:{programs.PROGRAMS[NAME].version}"
-"""The server's published image, for the demo. kubebox gets the compiled program under this name instead."""
 
 
 def connect(endpoint: str, access_key: str, secret_key: str, ca_file: Path | None = None) -> S3Client:

@@ -1,6 +1,6 @@
 """Build everything that a local cluster, the demo and the tests run: programs, images and the root file system.
 
-    python -m dev.setup [PROGRAM...]     default: the programs that a cluster and the demo need
+    python -m dev.setup [PROGRAM...]     default: the programs that a cluster needs
 
 Independent steps run in parallel, and results that are in the cache are reused. Run `dev/setup.sh packages venv` first.
 """
@@ -21,27 +21,37 @@ from dev.privileges import is_privileged
 _ONLY_FOR_NODES = ("coredns", "pause")
 
 
-def prepare(names: Iterable[str] = programs.DEFAULT, *, with_rootfs: bool = False) -> None:
-    """Build the named programs and both images. Raises DevError, once the other steps have ended, if one fails."""
+def prepare(
+    names: Iterable[str] = programs.DEFAULT,
+    *,
+    with_rootfs: bool = False,
+    extra_image: Callable[[], images.Image] | None = None,
+) -> None:
+    """Build the named programs and both images. Raises DevError, once the other steps have ended, if one fails.
+
+    `extra_image` returns a further image for kubebox's nodes.
+    """
     kubebox = cluster.selected() == "kubebox"
     if kubebox:
         need_machine()  # before minutes of building
-    run_parallel(
-        partial(programs.ensure_all, names),
-        partial(_prepare_images, with_seed=kubebox, with_rootfs=with_rootfs),
-    )
-
-
-def _prepare_images(*, with_seed: bool, with_rootfs: bool) -> None:
-    # In sequence, so that the second image finds the shared stages in the layer cache.
-    archives = [images.build(recipe).archive for recipe in images.RECIPES.values()]
-    steps: list[Callable[[], object]] = []
-    if with_seed:
-        # Nodes that start after this share one unpacked copy of the images instead of each importing them.
-        steps.append(partial(seed.ensure, images.dependencies(), archives))
+    builds: list[Callable[[], images.Image]] = [partial(images.build, recipe) for recipe in images.RECIPES.values()]
+    after_runtime: list[Callable[[], object]] = [*builds]
+    if kubebox:
+        after_runtime.append(partial(_make_seed, [extra_image, *builds] if extra_image else builds))
     if with_rootfs:
-        steps.append(rootfs.ensure)
-    run_parallel(*steps)
+        after_runtime.append(rootfs.ensure)
+
+    def build_images() -> None:
+        # The operator's image waits for this one, so that it finds their shared stages in the layer cache.
+        images.runtime(images.RECIPES["postgres"])
+        run_parallel(*after_runtime)
+
+    run_parallel(partial(programs.ensure_all, names), build_images)
+
+
+def _make_seed(builds: Iterable[Callable[[], images.Image]]) -> None:
+    """Unpack each image as soon as it is built. Nodes that start later share this copy instead of importing it."""
+    seed.ensure(images.dependencies(), (build().archive for build in builds))
 
 
 def prepare_without_root(names: Iterable[str]) -> None:

@@ -8,7 +8,8 @@
 #   dev/setup.sh host        after venv: checks what the selected type of cluster needs; `packages` for kubebox only
 #   dev/setup.sh cluster     the same, and `programs` for kubebox only
 #   dev/setup.sh builder     after venv: `packages`, if root builds the images without Docker
-#   dev/setup.sh tests       after venv: `packages`, if this process may run containers (dev/privileges.py)
+#   dev/setup.sh tests       `venv`, and `packages` if this process may run containers (dev/privileges.py)
+#   dev/setup.sh demo        the same, but only `venv` if the cluster may be of another type than kubebox
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
@@ -76,6 +77,10 @@ sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
     return 1
 }
 
+need_venv_module() {
+    "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
+}
+
 # The inner loops of backups (native.py says more), where there is a compiler: it works without.
 native() {
     source=operator/matriarch/backup/postgresql/logical/native.c
@@ -97,7 +102,7 @@ venv() {
         return 0
     fi
     chosen=$(python)
-    "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
+    need_venv_module
     say "installing the locked Python dependencies into .venv"
     [ -x .venv/bin/python ] && .venv/bin/python -c '' 2>/dev/null || "$chosen" -m venv --clear .venv
     # uv takes seconds where pip takes a minute or two; pip knows mirrors that a person has set up for it.
@@ -119,7 +124,7 @@ tool_venv() {
         return 0
     fi
     chosen=$(python)
-    "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
+    need_venv_module
     say "installing $lock into $folder"
     "$chosen" -m venv --clear "$folder"
     "$folder/bin/python" -m pip install --disable-pip-version-check --quiet --require-hashes --no-deps -r "$lock" </dev/null
@@ -166,17 +171,30 @@ builder() {
     [ "$engine" = docker ] || ! can_install || packages
 }
 
-# Most of the packages are of no use to a process that may not run containers.
+# The packages are of no use to a process that may not run containers. Others get both installations side by side.
 tests() {
-    .venv/bin/python -m dev.privileges 2>/dev/null || return 0
-    packages
+    chosen=$(python)
+    if ! "$chosen" -m dev.privileges 2>/dev/null; then
+        venv
+        return
+    fi
+    [ -x .venv/bin/python ] || need_venv_module # first, because only one apt can run at a time
+    venv &
+    installer=$!
+    packages || { wait "$installer"; return 1; }
+    wait "$installer"
     native # the compiler may be new
+}
+
+# Where the cluster may not be kubebox, the demo decides that first, and then runs the step `host`.
+demo() {
+    if [ -n "${CLUSTER:-}" ] || command -v kind >/dev/null; then venv; else tests; fi
 }
 
 for step in "$@"; do
     case $step in
     docs | api-fuzzer) tool_venv "$step" ;;
-    packages | venv | host | cluster | builder | tests | programs | peers | pgloader) "$step" ;;
+    packages | venv | host | cluster | builder | tests | demo | programs | peers | pgloader) "$step" ;;
     chromium) apt_install chromium fonts-inter ;;
     skopeo) command -v skopeo >/dev/null || apt_install skopeo ;;
     gnupg | npm) apt_install "$step" ;;

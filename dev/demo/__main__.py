@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import os
+import subprocess
 import sys
 import tempfile
 import traceback
 from pathlib import Path
 
-from dev import dashboard, install
-from dev.demo import NAME, NAMESPACE
+from dev import cluster, dashboard, install
+from dev.demo import NAME, NAMESPACE, sqlite_tour
 from dev.demo.display import Display
 from dev.demo.load import Load
 from dev.demo.story import BACKUP, CLUSTER, COPY, Demo
-from dev.host import DevError
+from dev.host import PROJECT, DevError
 from dev.kubectl import exports
 
 STEPS = 18
@@ -98,6 +99,10 @@ def ending(display: Display, demo: Demo) -> None:
 
 def main() -> int:
     """Entry point; 0 when every step succeeded."""
+    if obstacle := cluster.unavailable_reason():
+        return sqlite_tour.run(obstacle)
+    if subprocess.run([PROJECT / "dev/setup.sh", "host"], timeout=3600, check=False).returncode:
+        return 1
     display = Display(STEPS)
     demo = Demo(Path(tempfile.mkdtemp(prefix="matriarch-demo-")))
     try:

@@ -8,7 +8,7 @@ import sys
 
 from dev.demo import tunnels
 from dev.host import DevError, run, say
-from dev.product import Cluster, Database, one_shot, resource
+from dev.product import Cluster, Database
 
 TABLES = ("Project", "ProjectFile", "ProjectMember")
 CHECKSUM = "SELECT " + ", ".join(f'(SELECT sum(hashtext(t::text)) FROM "{table}" t)' for table in TABLES)
@@ -16,9 +16,7 @@ CHECKSUM = "SELECT " + ", ".join(f'(SELECT sum(hashtext(t::text)) FROM "{table}"
 
 def delete_and_undo(cluster: Cluster) -> str:
     """Return a summary for the display. Raises DevError unless all rows are back."""
-    say("taking a physical backup")
-    backup = resource("Backup", "before-the-mistake", {"cluster": cluster.name, "method": "physical"})
-    one_shot(cluster.kubectl, backup, cluster.namespace, timeout=240)
+    # The undo starts from the base backup that the WAL archive took by itself.
     with tunnels.to_primary(cluster) as uri:
         database = Database(uri, {})
         before = database.rows(CHECKSUM)

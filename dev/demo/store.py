@@ -1,9 +1,8 @@
-"""The demo's S3 server: versitygw in a Pod. Its objects last as long as the Pod."""
+"""The demo's S3 server in a Pod. Its objects last as long as the Pod."""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -11,13 +10,13 @@ from typing import TYPE_CHECKING
 
 from dev import s3
 from dev.demo import pods, tunnels
+from dev.demo.s3_servers import PORT, Server
 from dev.kubectl import Kubectl
 
 if TYPE_CHECKING:
     from types_boto3_s3 import S3Client
 
 NAME = "s3"
-PORT = 7070
 SECRET = "s3-credentials"
 
 
@@ -31,7 +30,7 @@ class Store:
         """The server's URL inside the cluster."""
         return f"http://{NAME}.{self.namespace}.svc:{PORT}"
 
-    def start(self, bucket: str) -> None:
+    def start(self, server: Server, bucket: str) -> None:
         """Create the Secret with new keys, the Service, the Pod and an empty bucket."""
         keys = {"ACCESS_KEY_ID": secrets.token_hex(10), "SECRET_ACCESS_KEY": secrets.token_hex(20)}
         service = {"selector": {"app": NAME}, "ports": [{"port": PORT}]}
@@ -41,12 +40,13 @@ class Store:
             namespace=self.namespace,
         )
         container = {
-            "image": os.environ.get("MATRIARCH_S3_IMAGE") or s3.IMAGE,
-            "args": ["--port", f":{PORT}", "--region", s3.REGION, "--quiet", "posix", "/data"],
-            "envFrom": [{"prefix": "ROOT_", "secretRef": {"name": SECRET}}],
+            "image": server.image,
+            "args": list(server.arguments),
+            "envFrom": [{"prefix": server.key_prefix, "secretRef": {"name": SECRET}}],
+            "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],  # for SeaweedFS's sockets
             "readinessProbe": {"tcpSocket": {"port": PORT}, "periodSeconds": 1},
         }
-        pods.start(self.kubectl, self.namespace, NAME, container, restart=True)
+        pods.start(self.kubectl, self.namespace, NAME, container, [{"name": "tmp", "emptyDir": {}}], restart=True)
         with self.client() as client:
             client.create_bucket(Bucket=bucket)
 

@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from bench.common.write_gaps import Figures
 from dev import cluster, dashboard, images, install, setup
 from dev.codepal import schema
-from dev.demo import NAME, NAMESPACE, mistake, tunnels
+from dev.demo import NAME, NAMESPACE, mistake, s3_servers, tunnels
 from dev.demo.compare import compare
 from dev.demo.display import Step
 from dev.demo.laptop import Laptop
 from dev.demo.load import Load
 from dev.demo.store import SECRET, Store
-from dev.host import CACHE, DevError, say
+from dev.host import CACHE, DevError, run_parallel, say
 from dev.kubectl import Kubectl, Object, condition, holds, wait
 from dev.ownership import own_namespace
 from dev.product import Cluster, one_shot, resource, s3_store
@@ -61,7 +62,7 @@ class Demo:
         """Download or build the programs and images that are not in the cache."""
         selection = cluster.selected()
         if selection == "kubebox":
-            setup.prepare()
+            run_parallel(s3_servers.for_kubebox, partial(setup.prepare, extra_image=s3_servers.kubebox_image))
         elif selection == "kind":
             for recipe in images.RECIPES.values():
                 images.build(recipe)
@@ -97,7 +98,11 @@ class Demo:
 
     def store(self, step: Step) -> None:
         """Start an S3 server in a Pod, with an empty bucket and a Secret with its keys."""
-        self.s3.start(BUCKET)
+        server = s3_servers.VERSITYGW
+        if self.ground.kind == "kubebox":
+            server = s3_servers.for_kubebox()
+            self.ground.load(server.local_image())
+        self.s3.start(server, BUCKET)
         step.result = f"bucket {BUCKET} at {self.s3.endpoint}"
 
     def cluster(self, step: Step) -> None:

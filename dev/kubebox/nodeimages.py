@@ -11,6 +11,7 @@ import hashlib
 import io
 import json
 import os
+import platform
 import shutil
 import subprocess
 import tarfile
@@ -27,6 +28,7 @@ from dev.kubebox.node import PAUSE
 _MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 _CONFIG = "application/vnd.oci.image.config.v1+json"
 _LAYER = "application/vnd.oci.image.layer.v1.tar"
+_LOADER = "/lib64/ld-linux-x86-64.so.2"
 _GZIP_AND_ZSTD = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd")
 
 
@@ -179,9 +181,12 @@ def binary_archive(binary: Path, name: str, entrypoint: str) -> Path:
     path = CACHE / "images" / f"{binary.name}.tar"
     if path.exists():
         return path
-    layer = _tar({entrypoint: binary.read_bytes()}, 0o755)
+    contents = {entrypoint: binary.read_bytes()}
+    if _LOADER.encode() in contents[entrypoint][:4096]:  # A position-independent program names it in its header.
+        contents[_LOADER.lstrip("/")] = Path(_LOADER).read_bytes()
+    layer = _tar(contents, 0o755)
     config = {
-        "architecture": "amd64",
+        "architecture": "arm64" if platform.machine() == "aarch64" else "amd64",
         "os": "linux",
         "config": {"Entrypoint": [f"/{entrypoint}"], "User": "65535:65535"},
         "rootfs": {"type": "layers", "diff_ids": [_digest(layer)]},

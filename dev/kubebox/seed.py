@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,7 +35,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"
 """
 
 
-def ensure(key: str, archives: Sequence[Path]) -> None:
+def ensure(key: str, archives: Iterable[Path]) -> None:
     """Make the seed `key` of these images, unless it is there. Old seeds go; what nodes share stays with them."""
     path = FOLDER / key
     if path.exists():
@@ -58,7 +58,7 @@ def _all() -> list[Path]:
     return [p for p in FOLDER.glob("*") if not p.name.startswith(".")]
 
 
-def _fill(root: Path, archives: Sequence[Path]) -> None:
+def _fill(root: Path, archives: Iterable[Path]) -> None:
     folder = RUN / f"seed-{os.getpid()}"
     folder.mkdir(parents=True, exist_ok=True)
     socket, settings = folder / "containerd.sock", folder / "containerd.toml"
@@ -67,7 +67,8 @@ def _fill(root: Path, archives: Sequence[Path]) -> None:
     try:
         processes.start("containerd", ["containerd", "--config", settings])
         processes.wait("containerd", lambda: nodeimages.answers(socket), 60, "containerd's answer")
-        nodeimages.load_into(socket, [image for archive in archives for image in nodeimages.unpack(archive)])
+        for archive in archives:
+            nodeimages.load_into(socket, nodeimages.unpack(archive))
     finally:
         processes.stop("containerd", number=signal.SIGTERM)
         shutil.rmtree(folder, ignore_errors=True)

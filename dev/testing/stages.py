@@ -12,8 +12,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from dev import s3
 from dev.install import helm_command
-from dev.programs import PROGRAMS
+from dev.programs import DEFAULT
 from dev.testing.areas import CORE, Area, folder_of, is_test_file, matches
 from dev.testing.retry import MAX_RETRIED_TESTS
 
@@ -93,7 +94,7 @@ def helm_lint_stage() -> Stage:
 
 def setup_stage(areas: Iterable[Area]) -> Stage:
     """Return the stage that builds all that the areas need, so that no test times out while a program compiles."""
-    default = {program.name for program in PROGRAMS.values() if not program.tests}
+    default = {*DEFAULT, s3.NAME}
     programs = sorted(default.union(*(area.programs for area in areas)))
     return Stage("set-up", (*PYTHON, "dev.setup", *programs), timeout_seconds=3000)
 

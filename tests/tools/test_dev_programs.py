@@ -42,14 +42,13 @@ def test_setup_runs_steps_in_parallel_and_finishes_them_when_one_fails(
         built.append(program.name)
 
     def build_image(recipe: images.Recipe) -> images.Image:
-        if recipe.name == "postgres":
-            all_started.wait()
         built.append(recipe.name)
         return images.Image(recipe.name, tmp_path)
 
     monkeypatch.setattr(programs, "BIN", tmp_path)
     monkeypatch.setattr(programs, "CACHE", tmp_path)
     monkeypatch.setattr(programs, "_build", build_program)
+    monkeypatch.setattr(images, "runtime", lambda _: all_started.wait())
     monkeypatch.setattr(images, "build", build_image)
     monkeypatch.setattr(cluster, "selected", lambda: "existing")
     with pytest.raises(DevError, match="helm failed"):

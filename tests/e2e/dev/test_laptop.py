@@ -12,7 +12,7 @@ import pytest
 
 from dev import dashboard, images, install
 from dev.cluster import Ground, Nodes
-from dev.demo import NAMESPACE
+from dev.demo import NAMESPACE, s3_servers
 from dev.host import run
 from dev.kubectl import Kubectl, holds, wait
 from dev.product import Cluster
@@ -23,6 +23,7 @@ from tests.e2e.laptop import DOCKER, KIND, Laptop, laptop_for
 @pytest.fixture
 def laptop(ground: Ground, nodes: Nodes) -> Iterator[Laptop]:
     ground.load_images()
+    ground.load(s3_servers.VERSITYGW.local_image())  # A real cluster would pull it.
     with laptop_for(nodes.cluster) as laptop:
         yield laptop
 
