@@ -6,7 +6,6 @@ for reading only, and are not valid SQL.
 
 from __future__ import annotations
 
-import os.path
 import re
 from collections import defaultdict
 from collections.abc import Sequence
@@ -91,11 +90,16 @@ def _omit(text: str, first: set[str], following: set[str], *, keep_keyword: bool
     return text
 
 
+def _common_prefix_length(one: str, other: str) -> int:
+    limit = min(len(one), len(other))
+    return next((index for index in range(limit) if one[index] != other[index]), limit)
+
+
 def _with_difference(summary: str, text: str, group: Sequence[str], width: int) -> str:
     """Append the places at which `text` parts from the similar texts in `group`."""
     if len(text) <= width:
         return text
-    places = {len(os.path.commonprefix([text, other])) for other in group if other != text}  # noqa: RUF071 - no paths
+    places = {_common_prefix_length(text, other) for other in group if other != text}
     last = sorted(places)[-3:]
     length = width // 2 // len(last) - 3
     starts = (max(text.rfind(" ", 0, min(place, len(text) - 1)) + 1, place - length // 2) for place in last)
