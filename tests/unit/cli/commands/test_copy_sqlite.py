@@ -64,7 +64,8 @@ def test_no_file_has_an_old_value_during_or_after_a_scrub(monkeypatch):
         seen.append(traces())
         return warnings
 
-    scrub, seen = engine.scrub, []
+    scrub = engine.scrub
+    seen = []
     monkeypatch.setattr(engine, "scrub", observed_scrub)
     matriarch("copy", "--url", "file:shop.db", "--to", f"file:{COPY}")
     assert "admin_log" in str(copy()["warnings"])
@@ -123,14 +124,21 @@ def test_the_default_source_is_the_database_of_the_project(monkeypatch):
     assert matriarch("copy", "--to", f"file:{COPY}")["rows"] == 6
 
 
-def test_real_data_replaces_a_scrubbed_copy_only_after_confirmation(capsys):
-    subprocess.run(["git", "init", "--quiet"], check=True)
+def test_real_data_replaces_a_scrubbed_copy_only_after_confirmation():
     copy()
     unscrubbed = ("copy", "--url", "file:shop.db", "--to", f"file:{COPY}")
     with pytest.raises(CommandError, match="--scrub"):
         matriarch(*unscrubbed)
     assert traces() == []
-    assert ".gitignore" not in capsys.readouterr().out
     matriarch(*unscrubbed, "--yes")
     matriarch(*unscrubbed)
+    assert traces() == [Path(COPY)]
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+def test_only_an_unscrubbed_copy_warns_that_git_does_not_ignore_it(capsys):
+    subprocess.run(["git", "init", "--quiet"], check=True, timeout=60)
+    copy()
+    assert ".gitignore" not in capsys.readouterr().out
+    matriarch("copy", "--url", "file:shop.db", "--to", f"file:{COPY}", "--yes")
     assert ".gitignore" in capsys.readouterr().out

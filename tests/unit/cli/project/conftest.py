@@ -1,0 +1,1 @@
+from tests.unit.cli.project.support import database  # noqa: F401
