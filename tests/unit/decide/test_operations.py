@@ -21,6 +21,7 @@ from matriarch.decide.operations.holder import (
     find_holder,
 )
 from matriarch.decide.operations.resources import inherited, operations_of
+from matriarch.decide.restore.facts import Step as RestoreStep
 from tests.unit.support.backups_namespace import NOW, make
 
 RECENT, OLD = NOW.isoformat(), (NOW - timedelta(hours=1)).isoformat()
@@ -49,6 +50,10 @@ STATES = {
     "restore of members": ("x.xx x.x x..x", resource("Restore", step="connect-members")),
     "restore, queued": ("x.xx x.x xxxx", resource("Restore", "BackupInProgress", "Waiting", phase="Pending")),
     "restore, no source": (".... ... ....", resource("Restore", "BackupNotComplete", phase="Pending")),
+    "restore, starting": ("x.xx x.x x..x", resource("Restore", step=RestoreStep.START)),
+    "restore, waiting for readiness": ("x.xx x.x x..x", resource("Restore", step=RestoreStep.READY)),
+    "restore, agents not ready": ("x.xx x.x x..x", resource("Restore", "AgentsNotReady", step="restore")),
+    "restore, new": ("x.xx x.x xxxx", resource("Restore", "", phase="Pending")),
     "undo": (".... ... xxxx", resource("Restore", spec={"undo": {}}, step="undo")),
     "check": ("..x. x.x xxxx", migration("Check")),
     "checked, queued": ("..xx x.x ...x", migration("Check", OLD, "Waiting")),
@@ -58,10 +63,15 @@ STATES = {
     "deploy, long": ("..xx x.x xxxx", migration("Deploy", OLD)),
     "deploy, behind a rebalance": ("..x. x.x ....", migration("Deploy", RECENT, "Waiting")),
     "application does not start": ("..x. x.x ....", migration("StartApplication", OLD)),
+    "inspection, long": ("..x. x.x ....", migration("Inspect", OLD)),
     "migration needs a restart": (".... ... ....", resource("Migration", "WaitingForExtensions", phase="Pending")),
     "backup": ("x.xx ... xxxx", resource("Backup", backupName="b", startedAt=OLD, progress={"updatedAt": RECENT})),
     "backup, silent": ("x.xx ... x..x", resource("Backup", backupName="b", startedAt=OLD)),
     "backup, queued": ("..xx ... ...x", resource("Backup", "Queued", "Waiting", phase="Pending")),
+    "backup, no member": ("x.xx ... x..x", resource("Backup", "NoMember", backupName="b", startedAt=RECENT)),
+    "backup, Job refused": ("x.xx ... x..x", resource("Backup", "JobRefused", backupName="b", startedAt=RECENT)),
+    "backup, new": ("..xx ... ...x", resource("Backup", "", phase="Pending")),
+    "backup, archive starting": ("..xx ... ...x", resource("Backup", "ArchiveBegins", phase="Pending")),
     "backup, no Secret": (".... ... ....", resource("Backup", "MissingSecret", phase="Pending")),
     "cut-over": (".... ... xxxx", resource("Import", "CuttingOver", spec={"stage": "CutOver"})),
     "cut-over, refused": (".... ... ....", resource("Import", "ImportDiffers", spec={"stage": "CutOver"})),
@@ -74,6 +84,7 @@ STATES = {
     "rollout": (".xxx .x. ....", cluster("RollingUpdate", rollout={"holdingSince": RECENT})),
     "rollout, queued": (".xxx .x. ....", cluster("RollingUpdate", "Waiting")),
     "rollout, stuck": (".... ... ....", cluster("RollingUpdate", rollout={"holdingSince": OLD})),
+    "switchover": (".xxx .x. ....", cluster("Any", switchover={"state": "running"})),
     "scale-down": (".xxx .x. ....", cluster("Scaling", rollout={"holdingSince": RECENT})),
     "hibernation": ("xxxx .x. ....", cluster("Hibernating", "Hibernated", spec={"hibernate": True})),
     "hibernation, queued": (".... ... ....", cluster("HibernationPending", "Waiting", spec={"hibernate": True})),
@@ -91,7 +102,34 @@ def test_every_pair(state):
     assert waiting_kinds(operations_of([first], NOW)) == expected
     failed = first | {"status": first["status"] | {"phase": "Failed"}}
     deleted = first | {"metadata": first["metadata"] | {"deletionTimestamp": RECENT}}
-    assert operations_of([failed, deleted], NOW) == ()
+    complete = first | {"status": first["status"] | {"phase": "Complete"}}
+    assert operations_of([failed, deleted, complete], NOW) == ()
+
+
+@pytest.mark.parametrize(
+    ("stage", "reason", "held"),
+    [
+        ("CutOver", "Starting", STOPS),
+        ("CutOver", "CuttingOver", STOPS),
+        ("CutOver", "Recovering", STOPS),
+        ("RolledBack", "Starting", STOPS),
+        ("RolledBack", "RollingBack", STOPS),
+        ("RolledBack", "Recovering", STOPS),
+        # These states can last for days.
+        ("CutOver", "Copying", set()),
+        ("CutOver", "WorkerUnavailable", set()),
+        ("CutOver", "CutOver", set()),
+        ("RolledBack", "ImportDiffers", set()),
+        ("RolledBack", "RolledBack", set()),
+        # These stages request no switch.
+        ("Checked", "Starting", set()),
+        ("Following", "Starting", set()),
+        ("Finished", "Starting", set()),
+    ],
+)
+def test_an_import_keeps_the_instances_running_only_during_a_cutover_or_rollback(stage, reason, held):
+    operations = operations_of([resource("Import", reason, spec={"stage": stage})], NOW)
+    assert waiting_kinds(operations) == held
 
 
 @pytest.mark.parametrize(
