@@ -18,6 +18,8 @@ jobs:
   kind:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
+    env:
+      CLUSTER: kind # Otherwise `make demo` would pass with only its SQLite tour if kind were unusable.
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
@@ -53,7 +55,7 @@ jobs:
     timeout-minutes: 15
     strategy:
       matrix:
-        python: ["3.11", "3.14"]
+        python: ["3.11", "3.15"]
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}

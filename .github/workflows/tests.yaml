@@ -1,4 +1,5 @@
-# Runs every test area once a week. The release workflow calls it for `make test` alone.
+# Runs `make test` and two other areas each week, and every area when it is started manually.
+# The release workflow calls it for `make test` alone.
 name: Tests
 
 on:
@@ -19,27 +20,44 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
-      all: ${{ steps.list.outputs.all }}
+      selected: ${{ steps.select.outputs.areas }}
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
-      - id: list
+      - name: Select the areas
+        id: select
+        shell: python
         run: |
-          python3 -c 'import json, sys, tomllib; print("all=" + json.dumps(list(tomllib.load(sys.stdin.buffer))))' \
-            <tests/areas.toml >>"$GITHUB_OUTPUT"
+          import json
+          import os
+          import time
+          import tomllib
+          from pathlib import Path
+
+          AREAS_PER_WEEK = 2  # All of them would exceed the free minutes of a private repository.
+
+          areas = list(tomllib.loads(Path("tests/areas.toml").read_text()))
+          if os.environ["GITHUB_EVENT_NAME"] == "schedule":
+              others = [area for area in areas if area != "core"]
+              week = int(time.time()) // (7 * 24 * 3600)
+              turns = range(week * AREAS_PER_WEEK, (week + 1) * AREAS_PER_WEEK)
+              areas = ["core"] + [others[turn % len(others)] for turn in turns]
+          with open(os.environ["GITHUB_OUTPUT"], "a") as output:
+              print(f"areas={json.dumps(areas)}", file=output)
 
   test:
     needs: areas
     strategy:
       fail-fast: false
       matrix:
-        area: ${{ fromJSON(inputs.areas || needs.areas.outputs.all) }}
+        area: ${{ fromJSON(inputs.areas || needs.areas.outputs.selected) }}
     runs-on: ${{ vars.TEST_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v6
         with:
           ref: ${{ inputs.ref }}
+          fetch-depth: 0 # The compatibility and upgrade tests check out earlier releases.
           persist-credentials: false
       - name: Prepare GitHub's runner for kubebox
         if: runner.environment == 'github-hosted'
@@ -50,7 +68,8 @@ jobs:
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
       - name: Run the tests
-        run: sudo env "PATH=$PATH" CI=true make "$TARGET" "AREA=$AREA" "PACKAGE_SOURCE=$SOURCE"
+        # With CLUSTER set, the run fails instead of leaving out tests that the runner cannot run.
+        run: sudo env "PATH=$PATH" make "$TARGET" CLUSTER=kubebox "AREA=$AREA" "PACKAGE_SOURCE=$SOURCE"
         env:
           TARGET: ${{ matrix.area == 'core' && 'test' || 'test-area' }}
           AREA: ${{ matrix.area }}
