@@ -11,7 +11,7 @@ import os
 import shutil
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -34,25 +34,34 @@ def helm_command() -> str:
 
 @dataclass(frozen=True, slots=True)
 class Helm:
-    """Helm against one cluster."""
+    """Helm 3 or 4 against one cluster."""
 
     kubeconfig: Path
+    program: str = field(default_factory=helm_command)
 
     def run(self, *arguments: object, timeout: float = 300) -> str:
-        return run(helm_command(), "--kubeconfig", self.kubeconfig, *arguments, timeout=timeout)
+        return run(self.program, "--kubeconfig", self.kubeconfig, *arguments, timeout=timeout)
 
     def install(self, values: Mapping[str, Any], *, namespace: str = NAMESPACE, wait: int = 180) -> None:
-        """`helm upgrade --install`, so that a second call changes only what differs; `wait` in seconds.
+        """Install or upgrade the chart, and wait up to `wait` seconds until its Pods are ready.
 
-        Raises DevError when somebody else has installed an operator there.
+        Raises DevError if the namespace exists and these tools did not create it.
         """
         own_namespace(Kubectl(self.kubeconfig), namespace)
         self.run(
             *("upgrade", "--install", RELEASE, CHART, "--namespace", namespace),
             *("--set-json", ",".join(f"{key}={json.dumps(value)}" for key, value in values.items())),
             *("--wait", "--timeout", f"{wait}s"),
+            *self._overwrite_options(),
             timeout=wait + 60,
         )
+
+    def _overwrite_options(self) -> list[str]:
+        """Make Helm 4 overwrite fields that were changed with kubectl, as Helm 3 does."""
+        if self.run("version", "--short").startswith("v3."):
+            return []
+        # A release from Helm 3 defaults to client-side apply, which --force-conflicts does not support.
+        return ["--server-side=true", "--force-conflicts"]
 
 
 def values(images: Mapping[str, str]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Real API servers of the oldest supported and of the newest pinned Kubernetes version."""
+"""Real API servers of the oldest supported and of the newest pinned Kubernetes version, and Helm 4."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from dev import apiserver, conda, programs
+from dev import apiserver, conda, conda_environment, programs
 from dev.host import CACHE, lock
 from dev.kubectl import Kubectl
 
@@ -57,3 +57,11 @@ def each_version(
         version = json.loads(Kubectl(server.kubeconfig).run("get", "--raw", "/version"))
         assert (version["minor"] == "30") == (request.param == OLDEST), version
         yield server
+
+
+@pytest.fixture(scope="session")
+def helm_4() -> str:
+    """The path of Helm 4. Set-up installs Helm 3."""
+    if not conda.at_hand():
+        pytest.skip("Helm 4 comes from conda-forge, which needs micromamba on Linux x86-64")
+    return str(conda_environment.ensure("helm-4", "kubernetes-helm=4.2.0") / "bin" / "helm")
