@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import hashlib
 import json
+import os
 import re
 import shutil
 import sys
@@ -20,13 +21,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev import programs, release_images
+from dev import existing, images, programs, release_images
 from dev.host import PROJECT, DevError, need_tools, run, say
 from dev.install import CHART, NAMESPACE, RELEASE
+from dev.kubectl import Kubectl
 from dev.privileges import is_privileged
 from matriarch import __version__
 
 LOCAL_REGISTRY = "localhost/matriarch"
+USUAL_PLATFORM = "linux/amd64"
 WHEEL = f"matriarch-{__version__}-py3-none-any.whl"
 POSTGRES_IMAGES = {"17": "postgres", "18": "postgres-18"}
 
@@ -68,7 +71,8 @@ def plan(registry: str, *, rebuild: str = "", postgres_18: bool = True, plain_ht
 def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool = False) -> None:
     """Push the release and write its files into `out`. With `pushed`, the images are already in the registry."""
     need_tools("skopeo")
-    helm, kubectl = _program("helm", "helm"), _program("kubectl", "kubebox")
+    helm = _program("helm", "helm")
+    kubectl = _program("kubectl", "kubebox")
     plain_http = release.plain_http
     # Moving a tag would let the registry delete digests that running clusters still use.
     if release_images.exists(release.reference(f"charts/{CHART.name}"), plain_http=plain_http) and not pushed:
@@ -77,10 +81,9 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
             " as in REBUILD=$(date +%Y%m%d%H%M); to write only its files again, add PUSHED=1"
         )
     out.mkdir(parents=True, exist_ok=True)
-    if not pushed:
-        built = {name: release_images.build(name, strict=strict) for name in release.images}
-        for name, image in built.items():
-            release_images.push(image, release.reference(name), plain_http=plain_http)
+    built = {} if pushed else _build_images(release, strict=strict)
+    for name, image in built.items():
+        release_images.push(image, release.reference(name), plain_http=plain_http)
     pins = {name: release_images.pinned(release.reference(name), plain_http=plain_http) for name in release.images}
 
     say(f"writing the files into {out}")
@@ -93,6 +96,36 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
     chart = _package_chart(helm, release, out)
     _write_checksums(out, ["images.txt", "install.yaml", WHEEL, chart.name, "samples.tar.gz"])
     run(helm, "push", chart, f"oci://{release.registry}/charts", *release.helm_options, timeout=300)
+    if built:
+        _report_platform(built["operator"])  # The build's output has scrolled away by now.
+
+
+def _build_images(release: Release, *, strict: bool) -> dict[str, images.Image]:
+    """Build for PLATFORM, else for the nodes of CLUSTER=existing, else for the container engine's own platform."""
+    if os.environ.get("CLUSTER") == "existing" and not images.requested_platform():
+        try:
+            existing.default_platform(Kubectl(existing.kubeconfig()))
+        except DevError as error:
+            say(f"WARNING: building for this machine's platform, because that of the nodes is unknown: {error}")
+    built = {}
+    for name in release.images:
+        built[name] = release_images.build(name, strict=strict)
+        if len(built) == 1:  # The user can still interrupt the run before it pushes anything.
+            _report_platform(built[name])
+    return built
+
+
+def _report_platform(image: images.Image) -> None:
+    """Name the platform, and warn if it is a default that most clusters cannot run, as on Apple silicon."""
+    platform = release_images.platform_of(image)
+    if platform in (USUAL_PLATFORM, images.requested_platform()):
+        say(f"the images are for {platform}")
+        return
+    say(
+        f"WARNING: the images are for {platform}, like this machine, and do not start on amd64 nodes. For those, run"
+        f" again with PLATFORM={USUAL_PLATFORM}, and with a new REBUILD if this release is already published."
+        f" PLATFORM={platform} hides this warning."
+    )
 
 
 def pin_manifests(manifests: str, pins: Mapping[str, str], version: str) -> str:
@@ -106,9 +139,9 @@ def pin_manifests(manifests: str, pins: Mapping[str, str], version: str) -> str:
     return manifests.replace(f"{label}: {__version__}\n", f"{label}: {version}\n")
 
 
-def _postgres_setting(images: Mapping[str, str]) -> str:
+def _postgres_setting(references: Mapping[str, str]) -> str:
     """Return the operator's MATRIARCH_POSTGRES_IMAGES."""
-    by_major = {major: images[name] for major, name in POSTGRES_IMAGES.items() if name in images}
+    by_major = {major: references[name] for major, name in POSTGRES_IMAGES.items() if name in references}
     return json.dumps(by_major, separators=(",", ":"))
 
 

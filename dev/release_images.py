@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import json
 import os
 import sys
 
@@ -30,6 +31,12 @@ def build(name: str, *, strict: bool) -> images.Image:
             raise DevError(problem)
         say(f"WARNING: {problem}")
     return image
+
+
+def platform_of(image: images.Image) -> str:
+    """Return the platform that an image was built for, such as linux/amd64."""
+    config = json.loads(run("skopeo", "inspect", "--config", f"docker-archive:{image.archive}", timeout=300))
+    return f"{config['os']}/{config['architecture']}"
 
 
 def push(image: images.Image, target: str, *, plain_http: bool = False) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -97,6 +99,54 @@ def test_an_upgrade_with_reused_values_takes_the_new_images(host, rebuilt, each_
     assert named_in(helm.run("get", "manifest", "team")) == in_registry(host)
     helm.run("upgrade", "team", *chart(host, version), "--reuse-values")
     assert named_in(helm.run("get", "manifest", "team")) == in_registry(host, version)
+
+
+def test_helm_4_pushes_and_pulls_the_chart(host, helm_4, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(helm_4).parent), prepend=os.pathsep)
+    planned = release.plan(f"{host}/team", rebuild="helm4")
+    release.publish(planned, tmp_path)
+    expected = in_registry(host, planned.version)
+    assert named_in(run(helm_4, "template", *chart(host, planned.version), timeout=60)) == expected
+    assert in_chart(*chart(host, planned.version)) == expected, "Helm 3 must read it too"
+
+
+@pytest.mark.parametrize(
+    ("machine", "requested", "nodes", "expected", "warns"),
+    [
+        ("amd64", "", [], "amd64", False),
+        ("arm64", "", [], "arm64", True),
+        ("arm64", "linux/arm64", ["amd64"], "arm64", False),
+        ("arm64", "", ["amd64"], "amd64", False),
+        ("arm64", "", ["amd64", "arm64"], "arm64", True),
+    ],
+)
+def test_arm64_images_are_never_a_silent_default(
+    host, tmp_path, monkeypatch, capsys, machine, requested, nodes, expected, warns
+):
+    def build(recipe):
+        image = build_for_amd64(recipe)
+        architecture = images.requested_platform().removeprefix("linux/") or machine
+        image.archive.write_bytes(image.archive.read_bytes().replace(b'"amd64"', f'"{architecture}"'.encode()))
+        return image
+
+    build_for_amd64 = images.build
+    monkeypatch.setattr(images, "build", build)
+    monkeypatch.setattr(Kubectl, "list", lambda *_: [{"status": {"nodeInfo": {"architecture": a}}} for a in nodes])
+    (tmp_path / "kubeconfig").touch()
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
+    monkeypatch.setenv("CLUSTER", "existing" if nodes else "")
+    monkeypatch.setenv("MATRIARCH_PLATFORM", requested)
+    monkeypatch.delenv("DOCKER_DEFAULT_PLATFORM", raising=False)
+    planned = release.plan(f"{host}/{tmp_path.name}", postgres_18=False)
+
+    release.publish(planned, tmp_path)
+
+    pushed = run("skopeo", "inspect", "--tls-verify=false", f"docker://{planned.reference('postgres')}", timeout=60)
+    assert json.loads(pushed)["Architecture"] == expected
+    before_push, _, after_push = capsys.readouterr().err.partition("pushing")
+    for messages in (before_push, after_push):
+        assert f"linux/{expected}" in messages
+        assert ("WARNING" in messages) == warns
 
 
 def test_own_images_do_not_get_the_digests_of_the_release(host, dist):
