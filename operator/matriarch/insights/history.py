@@ -18,6 +18,7 @@ import os
 import sqlite3
 import threading
 import time
+import weakref
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict, fields
@@ -474,6 +475,9 @@ class HistoryStore:
         self._connection = sqlite3.connect(
             self._path or ":memory:", timeout=LOCK_TIMEOUT, isolation_level=None, check_same_thread=False
         )
+        # Sources never close their history, and Python 3.13 warns if it collects an open connection.
+        self._close_connection = weakref.finalize(self, self._connection.close)
+        self._close_connection.atexit = False  # Another thread may still be using it.
         self._execute("PRAGMA page_size = 4096")
         _switch_to_wal(self._connection)
         self._connection.executescript(f"{_SCHEMA} PRAGMA max_page_count = {self._max_bytes // 4096};")
@@ -489,7 +493,7 @@ class HistoryStore:
 
     def _disconnect(self) -> None:
         if self._connection is not None:
-            self._connection.close()
+            self._close_connection()
         self._connection = None
 
     def _recover(self, error: Exception) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -92,6 +93,7 @@ class Standby:
         tried, until = 0, self.now + seconds * SECOND
         while self.now < until and not self.clone.called:
             pause = await self.repair.examine(None)
+            await asyncio.sleep(0)  # Let the task that polls the primary run, as the real pause does.
             self.now += int((pause or 0.1) * SECOND)
             if pause is None:
                 tried += 1
