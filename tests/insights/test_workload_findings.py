@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from dev import rootfs
 from dev.codepal import data, schema
 from matriarch.common.errors import Unavailable
 from matriarch.insights.history import DAY, HOUR
@@ -21,6 +20,7 @@ from matriarch.insights.postgresql.planner import open_planner
 from matriarch.insights.postgresql.source import ExtraMetrics, PostgresSource
 from matriarch.reports.insights import Finding, Report
 from tests.insights.workload_server import Postgres
+from tests.postgres.debian_server import server_rootfs
 from tests.postgres.pgbox import POSTGRES_VERSION, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -43,7 +43,7 @@ class Clock:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def server(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Postgres]:
-    postgres = Postgres(rootfs.ensure(POSTGRES_VERSION), tmp_path_factory.mktemp("primary"))
+    postgres = Postgres(server_rootfs(POSTGRES_VERSION), tmp_path_factory.mktemp("primary"))
     try:
         await postgres.create()
         await postgres.execute("CREATE DATABASE codepal OWNER app", "postgres", "postgres")
@@ -357,7 +357,7 @@ async def test_a_dropped_index_shows_as_a_regression(pg: Postgres) -> None:
 
 async def test_the_standbys_workload_counts(pg: Postgres, tmp_path: Path) -> None:
     await pg.execute("DROP INDEX idx_project_owner")
-    standby = Postgres(rootfs.ensure(POSTGRES_VERSION), tmp_path / "standby")
+    standby = Postgres(server_rootfs(POSTGRES_VERSION), tmp_path / "standby")
     try:
         await standby.follow(pg, "orders-2-0123456789ab")
 

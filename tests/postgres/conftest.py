@@ -9,6 +9,7 @@ import pytest
 
 from dev import rootfs
 from dev.host import DevError
+from tests.postgres.debian_server import server_rootfs
 from tests.postgres.pgbox import POSTGRES_VERSION, Box, make_box
 
 
@@ -16,7 +17,7 @@ from tests.postgres.pgbox import POSTGRES_VERSION, Box, make_box
 def pg_rootfs() -> rootfs.Rootfs:
     """The postgres image's root file system, with the package of the working tree in it."""
     try:
-        return rootfs.ensure(POSTGRES_VERSION)
+        return server_rootfs(POSTGRES_VERSION)
     except DevError as e:
         pytest.fail(f"no PostgreSQL to test with: {e}", pytrace=False)
 

@@ -10,10 +10,10 @@ import shutil
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dev import rootfs
 from dev.host import PROJECT, DevError, MissingPrerequisiteError, run
 from dev.privileges import is_privileged
 from tests.postgres.backup.bed import install_tools
+from tests.postgres.debian_server import server_rootfs
 from tests.postgres.pgbox import POSTGRES_VERSION
 
 USER_PATH = os.environ["PATH"]  # Read on import, before the fixtures of other folders change it.
@@ -35,7 +35,7 @@ class Programs:
 
 
 def find_programs(extras: Path) -> Programs:
-    """Use the server on PATH, or else pg_config's. If both are too old, root gets the one of the product's image."""
+    """Use the server on PATH, or else pg_config's. If both are too old, root gets that of the image, or Debian's."""
     if folder := _installed():
         run("cc", "-o", extras / "matriarch-wal", PROJECT / "images/postgres/matriarch_wal.c")
         if os.geteuid() != 0:
@@ -45,7 +45,7 @@ def find_programs(extras: Path) -> Programs:
     if not is_privileged():
         needed = f"PostgreSQL {POSTGRES_VERSION} or later on PATH"
         raise MissingPrerequisiteError(f"these tests need {needed}", needed)
-    install_tools(rootfs.ensure(POSTGRES_VERSION).path, extras)
+    install_tools(server_rootfs(POSTGRES_VERSION).path, extras)
     return Programs(extras, extras)
 
 

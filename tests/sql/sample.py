@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.postgres.pgbox import POSTGRES_VERSION
 from tests.sql.server import SqlServer
 
 
@@ -18,6 +19,7 @@ class Sample:
     superuser: str = ""
     mistake: str = ""
     proxies: bool = False
+    minimum_version: int = 0
     refusals: tuple[tuple[str, str], ...] = ()  # PATH or PATH-ROUTE, and the reason with which it must stop
 
     def configure(self, server: SqlServer) -> None:
@@ -34,12 +36,15 @@ class Sample:
 
 def read_sample(file: Path) -> Sample:
     header, *parts = re.split(r"^-- \[(\w+)\]\n", file.read_text(), flags=re.MULTILINE)
+    needed = re.search(r"-- Needs PostgreSQL (\d+)", header)
     return Sample(
         file.stem,
         proxies="-- Also behind the proxies." in header,
+        minimum_version=int(needed[1]) if needed else 0,
         refusals=tuple(re.findall(r"-- Refused by (\S+) with (\w+)", header)),
         **dict(zip(parts[::2], parts[1::2], strict=True)),
     )
 
 
-SAMPLES = [read_sample(file) for file in sorted(Path(__file__).with_name("databases").glob("*.sql"))]
+_ALL = [read_sample(file) for file in sorted(Path(__file__).with_name("databases").glob("*.sql"))]
+SAMPLES = [sample for sample in _ALL if sample.minimum_version <= int(POSTGRES_VERSION)]

@@ -20,7 +20,8 @@ from matriarch.migrations.statements import QUALIFIED, Statement, parse_name, sp
 CONCURRENT = r"(CREATE (UNIQUE )?INDEX|DROP INDEX|REINDEX\b.*|ALTER TABLE\b.* DETACH PARTITION\b.*)[ (]CONCURRENTLY\b"
 _OUTSIDE_TRANSACTION = {
     "postgresql": rf"{CONCURRENT}|VACUUM\b|CLUSTER$|ALTER SYSTEM\b|REINDEX (\(.*\) ?)?(SCHEMA|DATABASE|SYSTEM)\b"
-    r"|(CREATE|DROP) (DATABASE|TABLESPACE|SUBSCRIPTION)\b",
+    r"|(CREATE|DROP) (DATABASE|TABLESPACE|SUBSCRIPTION)\b"
+    r"|REPACK ?(\([^)]*\))? ?(USING INDEX)?$|REPACK ?\([^)]*\b(CONCURRENTLY|ANALY[SZ]E)\b",
     "sqlite": r"(VACUUM|ATTACH|DETACH)\b|PRAGMA (\w+\.)?(journal_mode|wal_checkpoint|synchronous)\b",
 }
 _BEGIN = r"(BEGIN|START TRANSACTION)\b"

@@ -277,5 +277,10 @@ async def _try(run: ImportRun, statement: str, label: str = "") -> None:
     try:
         async with run.target.session.transaction():
             await run.target.session.execute(statement)
-    except (asyncpg.SyntaxOrAccessError, asyncpg.DataError, asyncpg.InvalidGrantorError) as error:
+    except (
+        asyncpg.SyntaxOrAccessError,
+        asyncpg.DataError,
+        asyncpg.InvalidGrantorError,
+        asyncpg.FeatureNotSupportedError,
+    ) as error:
         run.state.warnings.append(f"Not copied: {label or statement} ({safe_error_text(error)}).")

@@ -19,7 +19,7 @@ class Minimum:
     needs_update: bool = False  # The fixes are in SQL, so a database gets them only through ALTER EXTENSION UPDATE.
 
 
-MINIMUM_MINORS = {15: 20, 16: 14, 17: 12, 18: 7}
+MINIMUM_MINORS = {15: 20, 16: 14, 17: 12, 18: 7, 19: 0}
 """By major version of PostgreSQL. Earlier major versions receive no fixes."""
 
 MINIMUM_EXTENSIONS = {

@@ -5,6 +5,7 @@ The field names are part of the stored format; see docs/reference/backup-format.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -193,7 +194,7 @@ class Origin:
 
     @property
     def major(self) -> int:
-        return int(self.server_version.split(".")[0])
+        return int(re.split(r"\D", self.server_version)[0])  # 17.6, or 19rc1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

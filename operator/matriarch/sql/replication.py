@@ -70,9 +70,11 @@ async def drop_slot(session: Connection, name: str) -> None:
 
 async def count_subscription_errors(session: Connection, name: str) -> int:
     """Return how often the subscription has failed. PostgreSQL counts that since version 15."""
-    if session.get_server_version().major < 15:
+    major = session.get_server_version().major
+    if major < 15:
         return 0
-    query = "SELECT apply_error_count + sync_error_count FROM pg_stat_subscription_stats WHERE subname = $1"
+    sync_errors = "sync_table_error_count + sync_seq_error_count" if major >= 19 else "sync_error_count"
+    query = f"SELECT apply_error_count + {sync_errors} FROM pg_stat_subscription_stats WHERE subname = $1"  # noqa: S608
     return int(await session.fetchval(query, name) or 0)
 
 

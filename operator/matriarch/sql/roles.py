@@ -24,6 +24,7 @@ _ATTRIBUTES = {
     "REPLICATION": "rolreplication",
     "BYPASSRLS": "rolbypassrls",
 }
+_LIBRARY_LISTS = ("local_preload_libraries", "session_preload_libraries")
 # Memberships have the options INHERIT and SET since PostgreSQL 16.
 _ROLES = """
     SELECT oid, rolname, {attributes}, rolconnlimit, rolpassword, rolvaliduntil::text,
@@ -134,6 +135,10 @@ class StoredSetting(NamedTuple):
         return (f"ROLE {quote(self.role)} IN " if self.role else "") + f"DATABASE {quote(self.database)}"
 
     def set_sql(self) -> str:
+        if self.name in _LIBRARY_LISTS and not self.value:
+            # TO '' would name one library, and fail every login. TO NULL needs PostgreSQL 19.
+            clear = f"PERFORM pg_catalog.set_config('{self.name}', '', true)"
+            return "DO " + literal(f"BEGIN {clear}; ALTER {self.subject} SET {self.name} FROM CURRENT; END")
         return f"ALTER {self.subject} SET {assignment(f'{self.name}={self.value}')}"
 
 

@@ -52,6 +52,7 @@ _VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "use
 
 DUMP_SETTINGS = {
     **TEXT_OUTPUT,
+    "standard_conforming_strings": "on",  # PostgreSQL 19 cannot load a dump that was written without it.
     **supported(NO_TIMEOUTS),  # pg_dump disables them itself, but only after its first statements.
     # No rows are read while the store is unavailable, and the operator's clusters close a connection that accepts no
     # data for a minute. With the system's default, one whose client has vanished is closed after about 15 minutes.

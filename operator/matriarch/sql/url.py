@@ -24,7 +24,7 @@ _LIBPQ = frozenset({
     "sslrootcert", "sslcrl", "sslcrldir", "sslsni", "requirepeer", "ssl_min_protocol_version",
     "ssl_max_protocol_version", "min_protocol_version", "max_protocol_version", "krbsrvname", "gsslib",
     "gssdelegation", "scram_client_key", "scram_server_key", "service", "target_session_attrs", "load_balance_hosts",
-    "oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
+    "oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope", "oauth_ca_file", "servicefile",
 })  # fmt: skip
 
 # The parameters that have a meaning here, keyed by their lowercase name without underscores, so that JDBC's

@@ -1,4 +1,4 @@
-"""Parse the lines that pg_waldump 17 and 18 print. Pure."""
+"""Parse the lines that pg_waldump 17 to 19 print. Pure."""
 
 from __future__ import annotations
 

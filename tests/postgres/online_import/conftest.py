@@ -1,4 +1,4 @@
-"""PostgreSQL 17 comes from the image, and other versions from conda-forge. A server starts when a test needs it."""
+"""PostgreSQL 17 comes from the image, 19 from Debian, and the others from conda-forge. Servers start on demand."""
 
 from __future__ import annotations
 
@@ -12,9 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda_environment, rootfs
+from dev import conda_environment
 from tests.postgres.backup.bed import install_tools
+from tests.postgres.debian_server import server_rootfs
 from tests.postgres.online_import.servers import LEDGER, PASSWORD, Database, LocalServer, Pair
+from tests.postgres.pgbox import POSTGRES_VERSION
+
+TARGET_VERSION = max(18, int(POSTGRES_VERSION))
 
 
 @pytest.fixture(scope="module")
@@ -23,8 +27,8 @@ def programs() -> Iterator[Callable[[int], Path]]:
     def install(major: int) -> Path:
         folder = Path(root, f"bin{major}")
         folder.mkdir()
-        if major == 17:
-            install_tools(rootfs.ensure("17").path, folder, str(major))
+        if major in (17, 19):
+            install_tools(server_rootfs(str(major)).path, folder, str(major))
             return folder
         prefix = conda_environment.ensure("postgresql", f"postgresql={major}")
         unprivileged = "setpriv --reuid=65534 --regid=65534 --clear-groups"
@@ -37,7 +41,7 @@ def programs() -> Iterator[Callable[[int], Path]]:
 
     with tempfile.TemporaryDirectory(prefix="import", dir="/tmp") as root, pytest.MonkeyPatch.context() as patch:
         Path(root).chmod(0o755)
-        patch.setenv("PATH", str(install(18)), prepend=os.pathsep)
+        patch.setenv("PATH", str(install(TARGET_VERSION)), prepend=os.pathsep)
         yield install
 
 
@@ -78,5 +82,5 @@ def new_pair() -> Iterator[Callable[..., Pair]]:
 
 @pytest.fixture
 def pair(new_pair: Callable[..., Pair], server: Callable[..., LocalServer]) -> Pair:
-    """From 17 as the owner to 18 as a superuser."""
-    return new_pair(server(17), server(18))
+    """From 17 as the owner to the target version as a superuser."""
+    return new_pair(server(17), server(TARGET_VERSION))

@@ -69,6 +69,9 @@ def test_a_sqlite_rebuild_is_destructive_only_if_data_disappears(sql: str, expec
         ("ALTER TABLE guest nonsense (; ", []),
         ("ALTER TABLE guest nonsense; ALTER TABLE guest ALTER mail TYPE int", ["changing-column-type"]),
         ("VACUUM FULL guest", ["exclusive-lock"]),
+        ("REPACK guest", ["exclusive-lock"]),
+        ("REPACK (CONCURRENTLY false) guest", ["exclusive-lock"]),
+        ("REPACK (VERBOSE, CONCURRENTLY) guest", []),
         ("CREATE INDEX CONCURRENTLY i ON guest (mail); CREATE TABLE n (a int); CREATE INDEX ON n (a)", []),
     ],
 )
@@ -83,6 +86,9 @@ def test_locking_statements(sql: str, expected: list[str]) -> None:
         ("ALTER TYPE t ADD VALUE 'a'; ALTER TYPE t ADD VALUE 'b' AFTER 'a'; SELECT 'c'", []),
         ("ALTER TYPE t ADD VALUE 'a'; SELECT 'a'::t", ["several-transactions"]),
         ("DROP INDEX CONCURRENTLY i", ["outside-transaction"]),
+        ("REPACK (CONCURRENTLY) guest", ["outside-transaction"]),
+        ("REPACK USING INDEX", ["outside-transaction"]),
+        ("REPACK (VERBOSE) guest USING INDEX", []),
     ],
 )
 def test_files_that_are_not_atomic(sql: str, expected: list[str]) -> None:

@@ -444,4 +444,5 @@ def _documented_lock(statement: Statement) -> Lock | None:
         found = statement.match(rf"(?:CREATE .*? ON(?: ONLY)?|ALTER TABLE|REINDEX TABLE CONCURRENTLY) ({QUALIFIED})")
         table = ".".join(parse_name(found[1], "postgresql")).removeprefix("public.") if found else None
         return Lock("ShareUpdateExclusiveLock", table)
-    return Lock("AccessExclusiveLock") if statement.match(r"(VACUUM|CLUSTER|REINDEX)\b") else None
+    # Even REPACK (CONCURRENTLY) takes this lock at its end, so it keeps the lock timeout.
+    return Lock("AccessExclusiveLock") if statement.match(r"(VACUUM|CLUSTER|REINDEX|REPACK)\b") else None

@@ -27,6 +27,7 @@ from matriarch.online_import.settings import check_sender_settings, check_server
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.providers import LeftOut
+from matriarch.postgres.version import VERSIONS
 
 OLDEST_SOURCE, OLDEST_TARGET = 13, 15
 
@@ -79,6 +80,11 @@ def _check_versions(source: Side, target: Side) -> list[Finding]:
         return []
     message = f"Cannot import from PostgreSQL {source.major} into {target.major}."
     fix = f"The source needs {OLDEST_SOURCE} or newer. The target needs {OLDEST_TARGET}, and at least the source's."
+    if source.major > int(VERSIONS[-1]):
+        fix = (
+            f"The target needs {source.major} or newer. The operator runs only {' and '.join(VERSIONS)}, "
+            "so a DatabaseCluster cannot be the target."
+        )
     return [Finding("obstacle", Reason.VERSION_UNSUPPORTED, message, fix)]
 
 

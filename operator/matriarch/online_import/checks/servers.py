@@ -12,6 +12,9 @@ from matriarch.online_import.side import Side
 
 _FACTS = """
     SELECT current_setting('wal_level') AS wal_level,
+        -- PostgreSQL 19 raises the level from replica to logical while a logical slot exists.
+        current_setting('wal_level') = 'logical' OR current_setting('wal_level') = 'replica'
+            AND current_setting('server_version_num')::int >= 190000 AS can_decode,
         rolsuper OR rolreplication OR EXISTS (
             SELECT FROM pg_roles WHERE rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE')) AS may_publish,
         current_setting('max_replication_slots')::int
@@ -33,6 +36,7 @@ class ReplicationFacts:
     superuser: bool
     has_password: bool  # in the connection string with which the other server connects
     wal_level: str
+    can_decode: bool
     may_publish: bool
     may_subscribe: bool
     free_slots: int
@@ -65,7 +69,7 @@ async def _may_subscribe(side: Side) -> bool:
 
 def replication_obstacles(publisher: ReplicationFacts, subscriber: ReplicationFacts) -> Iterator[Finding]:
     sender, receiver = publisher.name, subscriber.name
-    if publisher.wal_level != "logical":
+    if not publisher.can_decode:
         message = f"The {sender} has wal_level = {publisher.wal_level}."
         yield Finding("obstacle", "WalLevel", message, "Set it to logical and restart the server.")
     if not publisher.may_publish:

@@ -23,7 +23,14 @@ from typing import IO, Any
 
 from matriarch.backup.postgresql.drill.account import Account, find_account
 from matriarch.backup.postgresql.drill.programs import STOP_WITHIN, cannot_start, run_program, start_program
-from matriarch.backup.postgresql.drill.settings import HBA, PORT, extension_settings, last_log_error, settings
+from matriarch.backup.postgresql.drill.settings import (
+    HBA,
+    PORT,
+    extension_settings,
+    last_log_error,
+    settings,
+    worker_settings,
+)
 from matriarch.backup.postgresql.subprocesses import data_major, find_tool
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
@@ -164,6 +171,7 @@ class TemporaryServer:
             **supported(settings(str(self.sockets), control.critical["max_prepared_transactions"]), self.major),
             **origin_limits(data_major(self.data)),
             **extension_settings(extensions),
+            **worker_settings(extensions, self.major),
             **self.overrides,
         }
 

@@ -69,6 +69,12 @@ def extension_settings(extensions: Mapping[str, Collection[str]]) -> dict[str, s
     return chosen
 
 
+def worker_settings(extensions: Mapping[str, Collection[str]], major: int) -> dict[str, str]:
+    """Allow the worker that a migration's REPACK (CONCURRENTLY) needs, unless an extension could take it."""
+    preload = extension_settings(extensions)["shared_preload_libraries"]
+    return {"max_worker_processes": "1"} if major >= 19 and preload in ("", "pgaudit") else {}
+
+
 HBA = "local all all trust\n"
 """Trust is safe here, because only this Pod's user can enter the socket's directory."""
 

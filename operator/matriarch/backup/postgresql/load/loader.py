@@ -20,6 +20,7 @@ from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.left_out import read_filter
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
+from matriarch.backup.postgresql.load.removed_settings import without_removed_settings
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical import roles
@@ -104,6 +105,11 @@ async def load(
     create_section = b""
     given, origin = request.task.left_out or LeftOut(), opened.body.origin.system_identifier
     filters = {d.name: await read_filter(session, d, given, origin, tracker.warnings.append) for d in wanted}
+    major = session.get_server_version().major
+
+    def warn_once(warning: str) -> None:
+        if warning not in tracker.warnings:
+            tracker.warnings.append(warning)
 
     def heard(line: str) -> None:
         if (found := roles.PASSED_OVER.search(line)) and [warning := skip_warning(found[0])] != tracker.warnings[-1:]:
@@ -124,7 +130,8 @@ async def load(
         database = section.database
         if section.kind == "roles":
             tracker.note = "roles"
-            roles_sql, of_all = roles.split_settings(await asyncio.to_thread(splitter.whole, section))
+            saved = (await asyncio.to_thread(splitter.whole, section)).decode()
+            roles_sql, of_all = roles.split_settings(without_removed_settings(saved, major, warn_once).encode())
             # Record the roles now. If the restore fails, other new roles may have been created by another client.
             there = await target.roles(session)
             made |= roles.created_role_names(roles_sql) - there.keys()
@@ -146,7 +153,7 @@ async def load(
             place = places[database]
             tracker.note = f"database {database}"
             properties = by_name[database].properties
-            await session.execute(create_sql(properties, place.temporary, session.get_server_version().major))
+            await session.execute(create_sql(properties, place.temporary, major))
             # Only superusers may connect until the database has its final name.
             await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
             on_target = await _target_settings(session, properties.owner, for_all)
@@ -172,7 +179,8 @@ async def load(
             inherited = {setting: value for role, setting, value in settings[name].entries if role is None}
             await _set_defaults(session, f"DATABASE {quote(place.temporary)}", inherited)
         for statement in properties_sql(by_name[name].properties, place.temporary):
-            await session.execute(statement)
+            if accepted := without_removed_settings(statement, major, warn_once):
+                await session.execute(accepted)
     if for_all:
         await _feed(server, "postgres", iter([memoryview("".join(for_all).encode())]), stop, heard=heard)
 

@@ -27,6 +27,7 @@ _CREATE = re.compile(rb'^ *CREATE ROLE "((?:[^"]|"")+)"', re.MULTILINE)
 _GRANT = re.compile(rb'^GRANT "(?:[^"]|"")+" TO "((?:[^"]|"")+)"(?: WITH [A-Z, ]+)?;\n', re.MULTILINE)
 _FOR_ALL = re.compile(
     rb"ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT |GRANT (?:SET|ALTER SYSTEM) ON PARAMETER "
+    rb"|DO '[^;]+; ALTER ROLE ALL SET "
 )
 SKIP_MARKER = "passed over: "
 """Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""

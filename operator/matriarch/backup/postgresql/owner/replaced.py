@@ -32,7 +32,8 @@ _OBJECTS = """
 """
 
 # Whatever DROP … CASCADE would reach besides the objects and their parts, such as indexes and triggers. A partition or
-# a statistics object is no such part, because it has a schema and an owner of its own.
+# a statistics object is no such part, because it has a schema and an owner of its own. Nor is a table's entry in the
+# EXCEPT clause of a publication FOR ALL TABLES (PostgreSQL 19): without it, the restored rows would be published.
 _DEPENDENTS = """
     WITH RECURSIVE replaced(classid, objid) AS (
         SELECT * FROM unnest($1::oid[], $2::oid[])
@@ -44,7 +45,7 @@ _DEPENDENTS = """
                               AND s.refclassid = 'pg_namespace'::regclass)
               AND NOT EXISTS (SELECT FROM pg_publication_rel m JOIN pg_publication p ON p.oid = m.prpubid
                               WHERE (m.tableoid, m.oid) = (d.classid, d.objid)
-                                AND NOT pg_has_role(p.pubowner, 'USAGE')))
+                                AND (NOT pg_has_role(p.pubowner, 'USAGE') OR p.puballtables)))
     SELECT DISTINCT pg_describe_object(d.classid, d.objid, d.objsubid) AS dependent,
            (SELECT oid FROM pg_proc WHERE (tableoid, oid) = (d.refclassid, d.refobjid)
             AND prorettype IN ('trigger'::regtype, 'event_trigger'::regtype)) AS trigger_function

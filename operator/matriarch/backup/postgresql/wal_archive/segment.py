@@ -17,7 +17,8 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
 from matriarch.postgres.timeline import parse_history
 from matriarch.postgres.version import MAJOR_VERSIONS
 
-_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS)
+_MAGIC_OF_19 = 0xD122  # Only the command supports this version.
+_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS) | {_MAGIC_OF_19}
 TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
 
 # magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
