@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from dev import programs
-from dev.host import CACHE, DevError, lock, run, say
+from dev.host import CACHE, MissingPrerequisiteError, lock, run, say
 
 
 def ensure(name: str, *packages: str) -> Path:
@@ -15,7 +15,7 @@ def ensure(name: str, *packages: str) -> Path:
     with lock(CACHE / f"{name}.lock"):
         if not (prefix / "complete").exists():
             if shutil.which("micromamba") is None:
-                raise DevError(f"these tests get {name} from conda-forge: install micromamba")
+                raise MissingPrerequisiteError(f"{name} comes from conda-forge: install micromamba", "micromamba")
             say(f"fetching {name} from conda-forge")
             shutil.rmtree(prefix, ignore_errors=True)
             places = "--root-prefix", prefix / "packages", "--prefix", prefix / "env"

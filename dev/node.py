@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dev.cache import cached_folder, fingerprint
-from dev.host import DevError, run
+from dev.host import MissingPrerequisiteError, run
 
 NODE_PACKAGE = "nodejs=24.16.0"
 MIN_NODE_VERSION = 22  # required by better-sqlite3 13
@@ -61,7 +61,8 @@ def _ensure_node() -> Path:
 
     def build(folder: Path) -> None:
         if shutil.which("micromamba") is None:
-            raise DevError(f"Node.js {MIN_NODE_VERSION} or later is needed. Install it, or install micromamba.")
+            needed = f"Node.js {MIN_NODE_VERSION} or later, or micromamba"
+            raise MissingPrerequisiteError(f"these tests need {needed}", needed)
         channel = ["--channel", "conda-forge", "--override-channels"]
         run("micromamba", "create", "--yes", "--quiet", "--prefix", folder / "env", *channel, NODE_PACKAGE)
 

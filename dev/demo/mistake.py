@@ -8,6 +8,7 @@ import sys
 
 from dev.demo import tunnels
 from dev.host import DevError, run, say
+from dev.kubectl import wait
 from dev.product import Cluster, Database
 
 TABLES = ("Project", "ProjectFile", "ProjectMember")
@@ -16,7 +17,8 @@ CHECKSUM = "SELECT " + ", ".join(f'(SELECT sum(hashtext(t::text)) FROM "{table}"
 
 def delete_and_undo(cluster: Cluster) -> str:
     """Return a summary for the display. Raises DevError unless all rows are back."""
-    # The undo starts from the base backup that the WAL archive took by itself.
+    say("waiting for the WAL archive's first base backup")
+    wait("a base backup", lambda: cluster.status().get("backup", {}).get("bases", {}).get("backups"), timeout=300)
     with tunnels.to_primary(cluster) as uri:
         database = Database(uri, {})
         before = database.rows(CHECKSUM)

@@ -64,7 +64,8 @@ def test_a_program_is_compiled_where_it_does_not_come_ready_made(folder: Path, m
     monkeypatch.setattr(programs, "BIN", folder)
     monkeypatch.setattr(programs, "CACHE", folder.parent)
     monkeypatch.setattr(programs, "_compile", compiled)
-    monkeypatch.setattr(programs, "PROGRAMS", {"tool": programs.Program("tool", "no time", ready=KNOWN)})
+    tool = programs.Program("tool", "no time", module="example.com/tool", ready=KNOWN)
+    monkeypatch.setattr(programs, "PROGRAMS", {"tool": tool})
     assert programs.ensure("tool").read_text() == "compiled"
 
 

@@ -171,7 +171,8 @@ def test_a_failed_check_is_never_retried(runner: Runner, options: tuple[str, ...
 def test_a_retry_counts_only_if_it_passes_and_is_always_named(runner: Runner) -> None:
     summary = runner.run(pytest_stage(runner, RETRIED))
     failed = ids("slow_then_wrong", "slow_then_skipped", "never_ready")
-    assert summary == Summary(passed=2, skipped=1, failed=failed, retried=sorted(failed + ids("slow_cluster[a b/c]")))
+    retried = sorted(failed + ids("slow_cluster[a b/c]"))
+    assert summary == Summary(passed=2, skipped=1, failed=failed, retried=retried, missing=["test_it.py (Skipped)"])
     assert all(test in summary.format() for test in summary.retried)
     assert summary.format().splitlines()[-2:] == ["4 retried", "2 passed, 3 failed, 1 skipped"]
     for report, count in (("one.xml", 6), ("one-retry.xml", 4)):
