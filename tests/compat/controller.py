@@ -20,14 +20,14 @@ from dev import apiserver
 from dev.kubectl import Kubectl, KubectlError, Object, wait
 from dev.ports import free_port
 from matriarch.common.pki import create_ca
-from tests.compat.release import RELEASES, V0_3_FIRST, V0_3_SECOND, V0_4, Checkout, Release
+from tests.compat.release import RELEASES, V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, Checkout, Release
 from tests.compat.surface import key_paths, metrics
 
-NAMESPACES = dict(zip(RELEASES, ("compat", "compat-2", "compat-3"), strict=True))
+NAMESPACES = dict(zip(RELEASES, ("compat", "compat-2", "compat-3", "compat-4"), strict=True))
 """Where each release's resources.yaml goes. The surface of a release includes the namespaces of earlier ones."""
 KINDS = ("objects", "secret_keys", "pod_commands", "job_exit_codes", "metrics")
 """Keys of an observation and of surface.json. An item may be added to these sets, never removed."""
-_CLUSTER_WITH_CA = {V0_3_SECOND: "idle", V0_4: "serving"}
+_CLUSTERS_WITH_CA = {V0_3_SECOND: ("idle",), V0_4: ("serving",), V0_5: ("idle", "serving")}
 
 # `python -m`, with the controller's fixed port 8080 replaced by a free one.
 _LAUNCHER = """
@@ -134,8 +134,8 @@ def running(checkout: Checkout, folder: Path, release: Release = RELEASES[-1]) -
         _install_definitions(kubectl, checkout)
         for each in RELEASES[: RELEASES.index(release) + 1]:
             _create_resources(kubectl, each.data / "resources.yaml", NAMESPACES[each])
-            if each in _CLUSTER_WITH_CA:
-                _create_ca(kubectl, _CLUSTER_WITH_CA[each], NAMESPACES[each])
+            for cluster in _CLUSTERS_WITH_CA.get(each, ()):
+                _create_ca(kubectl, cluster, NAMESPACES[each])
         controller = Controller(kubectl, free_port("127.0.0.1"), folder / "controller.log")
         module = V0_3_FIRST.read("entry-points")["controller"]["module"]
         settings = {
@@ -161,7 +161,7 @@ def _install_definitions(kubectl: Kubectl, checkout: Checkout) -> None:
 
 
 def _create_ca(kubectl: Kubectl, cluster: str, namespace: str) -> None:
-    """Create the CA that signs the certificate of a maintenance Job or an Import's worker."""
+    """Create the CA that signs the certificate of a Job or an Import's worker."""
     ca = create_ca(cluster, namespace, datetime.now(UTC))
     files = {"tls.crt": ca.certificate, "tls.key": ca.key, "ca.crt": ca.certificate, "heartbeat.key": "unused"}
     metadata = {"name": f"{cluster}-ca", "labels": {"matriarch.dev/cluster": cluster}}

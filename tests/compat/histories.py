@@ -24,7 +24,7 @@ class Project:
     """One case on one engine. Its folder has `migrations/`, and `app.db` or the PostgreSQL database's `dump.sql`."""
 
     root: Path
-    server: Server
+    server: Server | None  # SQLite needs none.
     case: str
     engine: str
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -15,7 +16,7 @@ from unittest import mock
 from dev import rootfs
 from dev.host import run, succeeds
 from dev.kubectl import wait
-from tests.compat.release import V0_3_FIRST
+from tests.compat.release import V0_3_FIRST, Checkout
 from tests.postgres.backup.bed import install_tools
 
 DATABASE = "shop"
@@ -86,6 +87,12 @@ class Server:
     def sql(self, script: str, database: str = DATABASE) -> str:
         return run("psql", "-XqAt", "-v", "ON_ERROR_STOP=1", self.url(database), stdin=script, timeout=120).strip()
 
+    def switch_wal(self) -> None:
+        """Close the current segment, and wait until it is archived."""
+        segment = self.sql("SELECT pg_walfile_name(pg_switch_wal() - 1)")
+        query = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
+        wait("the archiver", lambda: self.sql(query) == "t", timeout=120)
+
     def dump(self, database: str) -> str:
         """Return a psql script that creates the database, with its owners and privileges."""
         return run("pg_dump", "--create", self.url(database), timeout=120)
@@ -93,3 +100,32 @@ class Server:
     def digest(self) -> list[str]:
         """Return row counts and hashes of all tables, and the other objects that data.sql creates."""
         return self.sql((V0_3_FIRST.data / "digest.sql").read_text()).splitlines()
+
+
+def recorded_server(data: Path) -> Server:
+    """Return the server of a data directory that was recorded at another path."""
+    server = Server(data)
+    server.configure(f"unix_socket_directories = '{data}'")
+    return server
+
+
+@contextlib.contextmanager
+def archiver(checkout: Checkout, server: Server, store: Path, key: Path) -> Iterator[None]:
+    """Run a checkout's WAL archiver, which the server uses from its next start."""
+    socket = server.data.with_name("archiver")
+    server.configure("archive_mode = on", f"archive_command = 'matriarch-wal --socket {socket} push %p %f'")
+    settings = {
+        "cluster": {"namespace": "compat", "name": "orders", "uid": "0000-1111"},
+        "store": {"local": {"path": str(store)}},
+        "pgdata": str(server.data),
+        "keys": [key.name],
+        "key_folder": str(key.parent),
+        "socket": str(socket),
+        "spool": str(server.data.with_name("spool")),
+        "leads": True,
+    }
+    module = V0_3_FIRST.read("entry-points")["archiver"]["module"]
+    environment = checkout.environment({"MATRIARCH_ARCHIVE": json.dumps(settings)})
+    with background(checkout.module(module), socket.with_suffix(".log"), environment):
+        wait("the archiver's socket", socket.exists, timeout=60)
+        yield

@@ -10,8 +10,8 @@ import json
 import tempfile
 from pathlib import Path
 
-from tests.compat.recorders import backups, migrations, public_surface, state, stores
-from tests.compat.release import V0_3_FIRST, V0_3_SECOND, V0_4, Checkout
+from tests.compat.recorders import backups, migrations, projects, public_surface, servers, state, stores
+from tests.compat.release import V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, Checkout
 
 RECORDERS = {
     V0_3_FIRST: {"surface": public_surface.record, "stores": stores.record},
@@ -22,6 +22,7 @@ RECORDERS = {
         "state": state.record,
     },
     V0_4: {"surface": public_surface.record, "state": state.record},
+    V0_5: {"surface": public_surface.record, "projects": projects.record, "servers": servers.record},
 }
 """By release and name. The result goes into NAME.json. A recorder may also write NAME.tar.xz."""
 

@@ -10,7 +10,7 @@ import tarfile
 import tempfile
 import tomllib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -52,8 +52,8 @@ class Release:
             for path in sorted(folder.rglob("*"), key=lambda path: (path.name if path.is_file() else "", path)):
                 archive.add(path, path.relative_to(folder), recursive=False)
 
-    def unpack(self, name: str, folder: Path) -> Path:
-        run("tar", "-xf", self.data / f"{name}.tar.xz", "-C", folder)
+    def unpack(self, name: str, folder: Path, *members: str) -> Path:
+        run("tar", "-xf", self.data / f"{name}.tar.xz", "-C", folder, *members)
         return folder
 
     def check_out(self, folder: Path) -> Path:
@@ -72,7 +72,8 @@ class Release:
 V0_3_FIRST = Release("0.3.0-first", "2214a2df1e37a1c639751cc6188419228c8329d7")
 V0_3_SECOND = Release("0.3.0-second", "f74c9749c33dda8e19241ba50329af5c47f6cb3f")
 V0_4 = Release("0.4.0", "9fd55fd232ca632f35949eed49cfe817a763f370")
-RELEASES = (V0_3_FIRST, V0_3_SECOND, V0_4)
+V0_5 = Release("0.5.0", "624e36879c63a1b3d887cda4368f970b66da788b")
+RELEASES = (V0_3_FIRST, V0_3_SECOND, V0_4, V0_5)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +81,11 @@ class Checkout:
     """A source tree whose programs run as subprocesses, so that the tests depend on no module name."""
 
     root: Path = PROJECT
+    working_directory: Path | None = None
+
+    def inside(self, folder: Path) -> Checkout:
+        """Return this checkout with another working directory for `run`, such as an application's project."""
+        return replace(self, working_directory=folder)
 
     @property
     def package(self) -> Path:
@@ -113,6 +119,7 @@ class Checkout:
         """Run a command to its end, whatever its exit code."""
         return subprocess.run(
             command,
+            cwd=self.working_directory,
             env=self.environment(env),
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -127,6 +134,6 @@ class Checkout:
         assert done.returncode == 0, f"matriarch {arguments} ended with {done.returncode}:\n{done.stdout}{done.stderr}"
         return done.stdout
 
-    def json(self, *arguments: object) -> Any:
+    def json(self, *arguments: object, env: Mapping[str, str] | None = None) -> Any:
         """Run `matriarch ... -o json`, which must succeed, and return the parsed output."""
-        return json.loads(self.output(*arguments, "-o", "json"))
+        return json.loads(self.output(*arguments, "-o", "json", env=env))

@@ -164,6 +164,11 @@ def metric_names(checkout: Checkout) -> set[str]:
     return {text for text in _literals(checkout) if text.startswith("matriarch_")}
 
 
+def settings(checkout: Checkout) -> set[str]:
+    """Return the literals that can name an environment variable, or a setting in `matriarch.env` or `.env`."""
+    return {text for text in _literals(checkout) if re.fullmatch(r"[A-Z][A-Z0-9_]+", text)}
+
+
 def metrics(exposition: str) -> set[str]:
     """Return `name type` for each metric of a scrape and `name{label}` for each of its labels."""
     types = dict(re.findall(r"^# TYPE (\w+) (\w+)", exposition, re.MULTILINE))
@@ -203,6 +208,7 @@ READERS: dict[str, Callable[[Checkout], set[str]]] = {
         conditions_and_reasons,
         annotations_and_labels,
         metric_names,
+        settings,
         job_kinds,
         job_fields,
     )

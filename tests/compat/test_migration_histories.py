@@ -27,12 +27,11 @@ def server() -> Iterator[Server]:
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("case", CASES)
 def test_history_stays_valid_and_only_the_next_file_runs(
-    server: Server, tmp_path: Path, case: str, engine: str
+    request: pytest.FixtureRequest, tmp_path: Path, case: str, engine: str
 ) -> None:
-    project, expected = (
-        Project(V0_3_SECOND.unpack("migrations", tmp_path), server, case, engine),
-        EXPECTED[f"{engine}/{case}"],
-    )
+    server = request.getfixturevalue("server") if engine == "postgresql" else None
+    project = Project(V0_3_SECOND.unpack("migrations", tmp_path), server, case, engine)
+    expected = EXPECTED[f"{engine}/{case}"]
     if engine == "postgresql":
         server.sql((project.folder / "dump.sql").read_text(), "postgres")
     history = project.history()
@@ -45,8 +44,8 @@ def test_history_stays_valid_and_only_the_next_file_runs(
     assert set(expected["next_deploy_keys"]) <= set(key_paths(result, "$"))
 
 
-def test_a_change_to_an_applied_file_is_still_detected(server: Server, tmp_path: Path) -> None:
-    project = Project(V0_3_SECOND.unpack("migrations", tmp_path), server, "down_sections", "sqlite")
+def test_a_change_to_an_applied_file_is_still_detected(tmp_path: Path) -> None:
+    project = Project(V0_3_SECOND.unpack("migrations", tmp_path), None, "down_sections", "sqlite")
     name = "1700000000002_both"
     project.write({f"{name}.sql": CASES[project.case]["files"][f"{name}.sql"].replace("'up'", "'edited'")})
     status = project.migrate(product, "status", exit_code=1)

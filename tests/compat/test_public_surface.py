@@ -132,6 +132,7 @@ BREAKING_CHANGES = [
     ("crd_names", "crds/*.yaml", "- dbrole\n", "- other\n", "DatabaseRole short name dbrole"),
     ("commands", "operator/**/*.py", "--skip-conflicts", "--another", "matriarch undo --skip-conflicts"),
     ("metric_names", "operator/**/*.py", "_writer_conflicts", "_other", "matriarch_writer_conflicts"),
+    ("settings", "operator/**/*.py", "BACKUP_NOTIFY_URL", "BACKUP_OTHER", "BACKUP_NOTIFY_URL"),
     ("job_kinds", "operator/**/kinds.py", 'label="compare"', 'label="x"', "compare: matriarch.backup.job as compare"),
     ("job_fields", "operator/**/jobs/*.py", " applied_before:", " other:", "JobSpec.migrate.applied_before"),
 ]

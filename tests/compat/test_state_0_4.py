@@ -15,7 +15,7 @@ from matriarch.jobs.import_spec import Config, Report, Request
 from matriarch.jobs.locate_spec import LocateTask, unpack
 from matriarch.postgres.import_route import Route
 from tests.compat.checks import assert_contains, decrypt
-from tests.compat.postgres import Server, workspace
+from tests.compat.postgres import Server, recorded_server, workspace
 from tests.compat.release import V0_4, Checkout
 from tests.unit.support.member_folders import MemberFolders
 
@@ -27,12 +27,6 @@ product = Checkout()
 def state() -> Iterator[Path]:
     with workspace() as folder:
         yield V0_4.unpack("state", folder)
-
-
-def recorded_server(data: Path) -> Server:
-    server = Server(data)
-    server.configure(f"unix_socket_directories = '{data}'")
-    return server
 
 
 @pytest.fixture(scope="module")

@@ -13,11 +13,16 @@ from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
 from tests.compat.release import V0_3_FIRST, Checkout, Release
 
+_SETTING = re.compile(
+    r"(AWS|AZURE|BACKUP|DATABASE|FLYWAY|GOOGLE|MATRIARCH|REPLICATION|STORAGE|XDG)_\w+|DIRECT_URL|KUBECONFIG|NO_COLOR"
+)
+
 
 def record(release: Release, checkout: Checkout) -> dict[str, list[str]]:
     missing = surface.SINCE_0_3_SECOND if release == V0_3_FIRST else ()
     found = {kind: read(checkout) for kind, read in surface.READERS.items() if kind not in missing}
     found["conditions_and_reasons"] &= public_reasons(checkout)
+    found["settings"] = public_settings(found["settings"])
     found["crd_required_fields"] = surface.crd_required_fields(checkout)
     with tempfile.TemporaryDirectory() as folder, controller.running(checkout, Path(folder), release) as running:
         time.sleep(90)  # long enough for every reconciler to have run
@@ -30,6 +35,14 @@ def record(release: Release, checkout: Checkout) -> dict[str, list[str]]:
                 time.sleep(5)
                 found[f"monitor_{engine}"] = observe()
     return {kind: sorted(items - release.inherited_surface(kind)) for kind, items in found.items()}
+
+
+def public_settings(literals: set[str]) -> set[str]:
+    """Return the names of variables, without the fragments from which the source builds or matches such names."""
+    names = set(filter(_SETTING.fullmatch, literals))
+    suffixes = {name.removeprefix("BACKUP_") for name in names if name.startswith("BACKUP_")}
+    prefixes = {"AWS_ACCESS", "BACKUP_AZURE_", "BACKUP_GCS_", "BACKUP_S3_"}
+    return names - suffixes - prefixes
 
 
 def public_metrics(checkout: Checkout) -> set[str]:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import os
 import time
 from typing import Any
 
-from dev.kubectl import wait
-from tests.compat.postgres import DATABASE, Server, background, workspace
+from tests.compat.postgres import DATABASE, Server, archiver, workspace
 from tests.compat.release import Checkout, Release
 
 PASSPHRASE = "a throw-away passphrase that protects nothing"
@@ -17,7 +15,7 @@ PASSPHRASE = "a throw-away passphrase that protects nothing"
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:
     """Write three stores, their keys and two bundles into stores.tar.xz, and return what the tests should find."""
     with workspace() as folder:
-        out, socket = folder / "out", folder / "archiver"
+        out = folder / "out"
         for store in ("encrypted", "public-key", "unencrypted"):
             (out / store).mkdir(parents=True)
         for name in ("throw-away.key", "throw-away-rotated.key"):
@@ -31,7 +29,6 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
             server.sql((release.data / "data.sql").read_text())
             server.sql("SELECT pg_switch_wal()")  # archiving starts after this segment, which is large
         (server.data / "pg_wal" / "archive_status" / "000000010000000000000001.done").touch()
-        server.configure("archive_mode = on", f"archive_command = 'matriarch-wal --socket {socket} push %p %f'")
         backups: dict[str, Any] = {}
 
         def back_up(name: str, store: str, *options: object) -> None:
@@ -43,23 +40,7 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
             server.sql(f"INSERT INTO herd OVERRIDING SYSTEM VALUE SELECT max(id) + 1, '{herd}' FROM herd")
             server.sql("UPDATE animal SET weight = weight + 1 WHERE id < 9")
 
-        def archive_all() -> None:
-            done = f"SELECT last_archived_wal >= '{server.sql('SELECT pg_walfile_name(pg_switch_wal())')}'"
-            wait("the archiver", lambda: server.sql(f"{done} FROM pg_stat_archiver") == "t", timeout=120)
-
-        settings = {
-            "cluster": {"namespace": "compat", "name": "orders", "uid": "0000-1111"},
-            "store": {"local": {"path": str(out / "encrypted")}},
-            "pgdata": str(server.data),
-            "keys": [key.name],
-            "key_folder": str(out),
-            "socket": str(socket),
-            "spool": str(folder / "spool"),
-            "leads": True,
-        }
-        module = release.read("entry-points")["archiver"]["module"]
-        environment = checkout.environment({"MATRIARCH_ARCHIVE": json.dumps(settings)})
-        with background(checkout.module(module), folder / "archiver.log", environment):
+        with archiver(checkout, server, out / "encrypted", key):
             with server.running():
                 physical = ("--key-file", key, "--method", "physical", "--pgdata", server.data, "--incremental")
                 back_up("plain", "encrypted", "--key-file", key)
@@ -75,13 +56,13 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
                 rows_at_target = server.digest()
                 time.sleep(2)
                 change("after the recovery target")
-                archive_all()
+                server.switch_wal()
             (server.data / "standby.signal").touch()
             with server.running():
                 server.sql("SELECT pg_promote()")
                 change("on the second timeline")
                 rows_at_end = server.digest()
-                archive_all()
+                server.switch_wal()
 
         encrypted = ("--store", out / "encrypted", "--key-file", key)
         passphrase = {"MATRIARCH_PASSPHRASE": PASSPHRASE}
