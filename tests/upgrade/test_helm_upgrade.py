@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 import uuid
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -18,12 +18,16 @@ from dev import install
 from dev.cluster import Ground
 from dev.kubectl import Kubectl, Object, wait
 from dev.product import Cluster, one_shot, resource, s3_store
-from tests.compat.release import V0_3_FIRST, V0_4, Release
+from tests.compat.release import V0_3_FIRST, V0_4, V0_5, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
 
 BUCKET = "upgrade"
 TIMEOUT = 300.0  # seconds for each step
+FIELDS_OF_0_5 = {
+    "failover": {"stallTimeout": "30s", "silenceTimeout": "5s"},
+    "pooler": {"instances": 1, "parameters": {"default_pool_size": 15}},
+}
 
 
 @pytest.mark.timeout(3000)  # includes building the images of both versions on a new machine
@@ -32,7 +36,7 @@ def test_upgrade_under_write_load(
 ) -> None:
     assert released.postgres_image != present.postgres_image, "the sources equal the release: nothing to upgrade"
     released.install()
-    cluster = create_cluster(ground, namespace)
+    cluster = create_cluster(ground, namespace, FIELDS_OF_0_5 if release == V0_5 else {})
     # 0.3.0-first has no DatabaseRole, Database or Migration.
     application = None if release == V0_3_FIRST else Application.install(cluster)
 
@@ -41,6 +45,8 @@ def test_upgrade_under_write_load(
         back_up(cluster, "released")
         load.flowing(more=50)
         recovery_target, rows_at_target = mark_recovery_target(load)
+        if release == V0_5:
+            wait_for_recovery_window(cluster, recovery_target, recovery_target)
 
         started = time.monotonic_ns()
         present.install(postgres_image=released.postgres_image)
@@ -73,6 +79,7 @@ def test_upgrade_under_write_load(
             show=cluster.describe,
         )
         load.flowing(more=50)
+        failed_over_at = datetime.now(UTC)
         load.stop()
         assert load.figures(started).lost == (), "acknowledged writes were lost"
 
@@ -82,10 +89,13 @@ def test_upgrade_under_write_load(
         application.deploy_backfill("on_new_image")
         application.check_drift_is_corrected()
         application.rotate_password()
+    if release == V0_5:
+        assert cluster.status()["effective"]["failover"] == FIELDS_OF_0_5["failover"]
+        wait_for_recovery_window(cluster, recovery_target, failed_over_at)
     restore(cluster, "by-new-image", recovery_target, rows_at_target, present.postgres_image)
 
 
-def create_cluster(ground: Ground, namespace: str) -> Cluster:
+def create_cluster(ground: Ground, namespace: str, overrides: Object) -> Cluster:
     """Create three instances with a pooler, an S3 store and WAL archiving."""
     kubectl, server = Kubectl(ground.kubeconfig), ground.s3()
     server.make_bucket(BUCKET)
@@ -94,7 +104,8 @@ def create_cluster(ground: Ground, namespace: str) -> Cluster:
     kubectl.apply(secret, namespace=namespace)
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
     cluster = Cluster(kubectl, namespace, "orders")
-    cluster.apply(backup={"stores": [store], "walArchive": {"store": "offsite"}}, pooler={"instances": 1})
+    spec = {"backup": {"stores": [store], "walArchive": {"store": "offsite"}}, "pooler": {"instances": 1}}
+    cluster.apply(**spec | overrides)
     cluster.wait_ready(timeout=TIMEOUT)
     return cluster
 
@@ -118,6 +129,24 @@ def mark_recovery_target(load: Load) -> tuple[datetime, set[int]]:
     load.go_on()
     load.flowing(more=50)
     return marked
+
+
+def wait_for_recovery_window(cluster: Cluster, since: datetime, until: datetime) -> None:
+    """Wait until the status reports that every time in this period can be restored."""
+
+    def covers_period() -> bool:
+        window = cluster.status().get("recoveryWindow")
+        if window is None:
+            return False
+        return datetime.fromisoformat(window["since"]) <= since and until <= datetime.fromisoformat(window["until"])
+
+    wait(
+        f"a recovery window from {since} to {until}",
+        covers_period,
+        timeout=TIMEOUT,
+        poll=1,
+        show=lambda: str(cluster.status().get("recoveryWindow")),
+    )
 
 
 def restore(cluster: Cluster, name: str, target: datetime, expected: set[int], image: str) -> None:
