@@ -17,19 +17,19 @@ ROWS = "SELECT * FROM note ORDER BY id"
 product = Checkout()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def state() -> Iterator[Path]:
     with workspace() as folder:
         yield V0_5.unpack("servers", folder)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def source(state: Path) -> Iterator[Server]:
     with recorded_server(state / "source").running() as server:
         yield server
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def target(state: Path, source: Server) -> Iterator[Server]:
     """The target of the import, which also has both copies."""
     with recorded_server(state / "target").running() as server:
