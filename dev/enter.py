@@ -15,6 +15,7 @@ import json
 import os
 import signal
 import sys
+import warnings  # noqa: F401 - os.execvpe imports it, but only after the root has changed
 from dataclasses import dataclass, field
 from pathlib import Path
 
