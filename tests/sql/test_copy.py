@@ -205,3 +205,18 @@ def test_real_data_does_not_replace_a_scrubbed_copy_without_a_question(target, s
     with pytest.raises(CommandError, match="--scrub"):
         matriarch(*command()[:5])
     assert traces(target, secret) == []
+
+
+def test_copy_of_either_side_of_an_import_is_writable(source, target):
+    source.create_database()
+    source.sql("CREATE TABLE note (id int PRIMARY KEY); INSERT INTO note VALUES (1)")
+    target.create_database()
+    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes", "--timeout", 60)
+    matriarch("import", "start", *sides)
+    matriarch("import", "cutover", *sides)
+
+    for side in (source, target):
+        matriarch("copy", "--url", side.url("postgres"), "--to", target.url("postgres", "staging"), "--yes")
+        staging(target, "INSERT INTO note VALUES (2)", "postgres")
+        assert staging(target, "TABLE note", "postgres") == ["1", "2"]
+    matriarch("import", "finish", *sides)

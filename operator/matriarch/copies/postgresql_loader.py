@@ -13,6 +13,7 @@ from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers
 from matriarch.backup.postgresql.owner.loader import SchemaLoader
 from matriarch.backup.postgresql.owner.plan import RestoreScope
 from matriarch.decide.database.audit import TRIGGERS as AUDIT_TRIGGERS
+from matriarch.online_import.catalog import GUARD as IMPORT_GUARD
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.sql import quote
 from matriarch.sql.application import adopt_sql
@@ -95,7 +96,7 @@ class CopyLoader(SchemaLoader):
             self._notes["A copy has no scheduled jobs or replication, so it omits"].append(str(entry))
             return True
         if entry.kind == "TRIGGER":
-            return entry.name.rpartition(" ")[2] in AUDIT_TRIGGERS
+            return entry.name.rpartition(" ")[2] in (*AUDIT_TRIGGERS, IMPORT_GUARD)
         if entry.kind == "EVENT TRIGGER":
             return entry.name.startswith("matriarch_")
         if entry.schema in self._audit_schemas and (entry.kind == "FUNCTION" or entry.name.startswith("FUNCTION ")):
