@@ -9,7 +9,9 @@ theme:
   features: [content.code.copy, navigation.sections, navigation.top, search.highlight]
 
 plugins: [search]
-hooks: [dev/generate/navigation.py] # the navigation follows the table in docs/README.md
+hooks:
+  - dev/generate/navigation.py # the navigation follows the table in docs/README.md
+  - dev/generate/redirects.py
 
 markdown_extensions:
   - tables
@@ -22,7 +24,6 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-# The page on alerts links to each runbook. Pages outside the folders forward the paths that released messages print.
+# The page on alerts links to each runbook.
 not_in_nav: |
   /runbooks/
-  /*.md

@@ -7,40 +7,19 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import unquote
 
 import pytest
 
 from dev.generate.navigation import read_index
+from dev.generate.redirects import REDIRECTS, on_post_build
 from dev.host import PROJECT
 from dev.testing.areas import list_files
 
 SOURCE_SUFFIXES = {".c", ".json", ".lua", ".md", ".pml", ".py", ".sh", ".toml", ".tpl", ".txt", ".yaml", ".yml", ""}
 # These name pages of an earlier release, or pages that are missing on purpose.
 NOT_CHECKED = ("tests/compat/", "tests/fuzz/", "tests/unit/project/test_links.py")
-# Messages of released versions name these pages.
-FORWARDING_PAGES = {
-    "backup.md",
-    "citus.md",
-    "conversion.md",
-    "customization.md",
-    "disaster-recovery.md",
-    "encryption.md",
-    "home-writer.md",
-    "hosted.md",
-    "import.md",
-    "install.md",
-    "member-recovery.md",
-    "postgresql-versions.md",
-    "recover.md",
-    "regions.md",
-    "rest-api.md",
-    "restore.md",
-    "row-security.md",
-    "sharding.md",
-    "standalone.md",
-    "stores.md",
-}
 
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 CODE_SPAN = re.compile(r"`[^`]*`")
@@ -100,12 +79,17 @@ def test_the_index_lists_every_page_but_the_runbooks() -> None:
     index = read_index((PROJECT / "docs" / "README.md").read_text(encoding="utf-8"))
     listed = {"README.md", *(path for pages in index.values() for path in pages.values())}
     pages = {page.relative_to(PROJECT / "docs").as_posix() for page in (PROJECT / "docs").rglob("*.md")}
-    assert listed == {page for page in pages if not page.startswith("runbooks/")} - FORWARDING_PAGES
+    assert listed == {page for page in pages if not page.startswith("runbooks/")}
 
 
-@pytest.mark.parametrize("page", sorted(FORWARDING_PAGES))
-def test_a_path_that_a_release_prints_leads_to_its_guide(page: str) -> None:
-    assert LINK.search((PROJECT / "docs" / page).read_text(encoding="utf-8"))
+@pytest.mark.parametrize("page", sorted(REDIRECTS))
+def test_a_path_that_a_release_prints_leads_to_its_guide(page: str, tmp_path: Path) -> None:
+    path, _, anchor = REDIRECTS[page].partition("#")
+    assert exists(PROJECT / "docs" / path, anchor)
+
+    on_post_build(SimpleNamespace(site_dir=tmp_path))
+    redirect = (tmp_path / page.removesuffix(".md") / "index.html").read_text()
+    assert f'href="../{path.removesuffix(".md")}/' in redirect
 
 
 @pytest.mark.parametrize(
